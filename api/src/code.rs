@@ -166,7 +166,6 @@ codes! {
     ReplyForgotten "reply_forgotten" 410 AfterReread Unknown "It was done before, and the answer is not kept any more";
     DiskFull "disk_full" 507 AfterChange None "The disk is full";
     SetByFlags "set_by_flags" 409 AfterChange None "All voters are started with another value";
-    /// It was released, broken or taken out; or given up before its first request came.
     ClaimEnded "claim_ended" 410 AfterReread None "The claim is over";
 }
 
