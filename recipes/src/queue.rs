@@ -64,7 +64,7 @@ use keys::{Keys, Part};
 pub use keys::{MessageId, Ticket};
 pub use look::{
     Consumer, Found, Item, OneConsumer, Standing, State, Statistics, Turn, ahead, consumer, consumers, find,
-    flights, message, moved, of_messages, said, watched_consumer,
+    flights, moved, of_messages, said, watched_consumer,
 };
 pub use operation::{
     Backoff, Config, Header, Kind, Message, Nack, Operation, Overflow, Receipt, Receipts, Receive, Send,

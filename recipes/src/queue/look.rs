@@ -256,13 +256,7 @@ pub fn flights(view: View<'_>, queue: &str, session: SessionId) -> Vec<Key> {
     view.attached_under(session, Keys::of_queue(view, queue).flights().as_bytes()).cloned().collect()
 }
 
-/// One message.
-#[must_use]
-pub fn message(view: View<'_>, queue: &str, id: MessageId) -> Option<Item> {
-    find(view, queue, id).map(|found| found.read())
-}
-
-/// The same, not yet read.
+/// One message, not yet read.
 #[must_use]
 pub fn find(view: View<'_>, queue: &str, id: MessageId) -> Option<Found> {
     found(view, &Keys::of_queue(view, queue), id, id.bytes().to_vec())

@@ -41,8 +41,8 @@ impl Speech for Words {
             }
             "message" => {
                 let id = words.text("id").parse().expect("an id");
-                let found = queue::message(script.store.view(), &words.text("queue"), id);
-                found.map_or("none".into(), |found| item(script, &found))
+                let found = queue::find(script.store.view(), &words.text("queue"), id);
+                found.map_or("none".into(), |found| item(script, &found.read()))
             }
             "line" => {
                 let line = queue::consumers(script.store.view(), &words.text("queue"), 100);
