@@ -167,6 +167,7 @@ pub enum Kind {
     Barrier,
 }
 
+/// What a send to a full queue does. [Topics](crate::topic::Overflow) store the same words under other numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Overflow {

@@ -34,6 +34,8 @@ pub struct Retention {
 }
 
 /// What a publish beyond `max_bytes` or `max_messages` does.
+///
+/// Not the type of [queues](crate::queue::Overflow): that has the other default, and the opposite numbers in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Overflow {

@@ -92,6 +92,9 @@ pub struct Settings {
     pub filter: Option<Box<str>>,
 }
 
+/// Who receives the messages of a subscription.
+///
+/// Not the mode of a [lock](crate::lock::Mode): that says how one claim holds, and has the opposite numbers in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Mode {

@@ -24,6 +24,7 @@ mod lock_property;
 mod lock_traps;
 mod lock_words;
 mod meeting_model;
+mod numbers;
 mod queue_bounds;
 mod queue_large;
 mod queue_list;

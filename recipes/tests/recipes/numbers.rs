@@ -1,0 +1,15 @@
+//! The stored numbers of enums that look alike: one in the place of the other would turn stored settings around.
+
+use coracle_recipes::{lock, queue, topic};
+
+fn stored<T: minicbor::Encode<()>>(variants: [T; 2]) -> Vec<u8> {
+    variants.into_iter().flat_map(|variant| minicbor::to_vec(variant).unwrap()).collect()
+}
+
+#[test]
+fn the_same_words_keep_their_own_numbers() {
+    assert_eq!(stored([queue::Overflow::Reject, queue::Overflow::DropOldest]), [0, 1]);
+    assert_eq!(stored([topic::Overflow::Reject, topic::Overflow::DropOldest]), [1, 0]);
+    assert_eq!(stored([lock::Mode::Exclusive, lock::Mode::Shared]), [0, 1]);
+    assert_eq!(stored([topic::Mode::Exclusive, topic::Mode::Shared]), [1, 0]);
+}
