@@ -1,7 +1,9 @@
 //! Bad requests to barriers, latches, counters, groups and fences, and what is just within their limits.
+//!
+//! As in `bad_input.rs`, only what `server/process/tests/http/hostile.rs` cannot derive from the OpenAPI document.
 
 use coracle_tests::cluster::Cluster;
-use coracle_tests::refusals::{Bad, all_are_refused, bad};
+use coracle_tests::refusals::{all_are_refused, bad};
 
 /// A node with one of each.
 async fn furnished() -> Cluster {
@@ -17,32 +19,6 @@ async fn furnished() -> Cluster {
     cluster
 }
 
-/// What is wrong with the name of any object.
-fn names(method: &'static str, before: &str, after: &str) -> Vec<Bad> {
-    let long = "n".repeat(513);
-    ["", "%00", "%FF", "%1B%5B31m", &long]
-        .map(|name| {
-            // A path without a name is that of the list, or of nothing.
-            let code = if name.is_empty() && !after.starts_with('/') {
-                "route_not_found"
-            } else {
-                "invalid_argument"
-            };
-            let status = if code == "route_not_found" { 404 } else { 400 };
-            bad(method, format!("{before}{name}{after}"), "", status, code)
-        })
-        .into_iter()
-        .collect()
-}
-
-/// What is wrong with a whole number, beside its bounds.
-fn numbers(method: &'static str, before: &str) -> Vec<Bad> {
-    ["", "x", "1.5", "1e3", "0x1", "%2B1", "--1", "99999999999999999999", "%00"]
-        .map(|number| bad(method, format!("{before}{number}"), "", 400, "invalid_argument"))
-        .into_iter()
-        .collect()
-}
-
 /// So many declared members.
 fn members(count: usize) -> String {
     let names: Vec<String> = (0..count).map(|n| format!("\"m{n}\"")).collect();
@@ -52,7 +28,7 @@ fn members(count: usize) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn of_counters_and_fences() {
     let cluster = furnished().await;
-    let mut table = vec![
+    let table = vec![
         bad("PUT", "/v1/counters/c", "", 400, "invalid_argument"),
         bad("PUT", "/v1/counters/c", "five", 400, "invalid_argument"),
         bad("PUT", "/v1/counters/c", "1.0", 400, "invalid_argument"),
@@ -66,28 +42,18 @@ async fn of_counters_and_fences() {
         bad("PUT", "/v1/counters/c?ttl=5s", "1", 400, "unknown_parameter"),
         bad("DELETE", "/v1/counters/c?if_match=999", "", 412, "revision_mismatch"),
         bad("DELETE", "/v1/counters/nobody?if_match=*", "", 412, "revision_mismatch"),
-        bad("POST", "/v1/counters/c/add?delta=9007199254740992", "", 400, "invalid_argument"),
         bad("POST", "/v1/counters/c/add?delta=9007199254740991", "", 409, "out_of_range"),
         bad("POST", "/v1/counters/c/add?max=5", "", 409, "out_of_range"),
         bad("POST", "/v1/counters/c/add?delta=-6&min=0", "", 409, "out_of_range"),
         bad("POST", "/v1/counters/c/add?min=9&max=1", "", 409, "out_of_range"),
         bad("POST", "/v1/counters/c/subtract", "", 404, "route_not_found"),
         bad("POST", "/v1/counters/c", "1", 405, "method_not_allowed"),
-        bad("GET", "/v1/counters?limit=0", "", 400, "invalid_argument"),
         bad("GET", "/v1/counters?cursor=nonsense", "", 400, "invalid_argument"),
         bad("POST", "/v1/fences/f/check?token=8", "", 412, "fence_stale"),
-        bad("POST", "/v1/fences/f/check?token=0", "", 400, "invalid_argument"),
-        bad("POST", "/v1/fences/f/check?token=9007199254740992", "", 400, "invalid_argument"),
         bad("POST", "/v1/fences/f/check", "", 400, "invalid_argument"),
         bad("POST", "/v1/fences/f", "", 405, "method_not_allowed"),
         bad("GET", "/v1/fences/f?token=9", "", 400, "unknown_parameter"),
     ];
-    for parameter in ["delta", "min", "max"] {
-        table.extend(numbers("POST", &format!("/v1/counters/c/add?{parameter}=")));
-    }
-    table.extend(numbers("POST", "/v1/fences/f/check?token="));
-    table.extend(names("POST", "/v1/counters/", "/add"));
-    table.extend(names("POST", "/v1/fences/", "/check?token=1"));
     all_are_refused(&cluster.nodes[0], table).await;
     let http = cluster.nodes[0].http();
     for number in ["9007199254740991", "-9007199254740991", " 7\n"] {
@@ -102,13 +68,11 @@ async fn of_counters_and_fences() {
 #[tokio::test(flavor = "multi_thread")]
 async fn of_barriers() {
     let cluster = furnished().await;
-    let long = "n".repeat(513);
     let none = "7000000000000001";
     let mut table = Vec::new();
     for body in [
         "",
         "{}",
-        "[]",
         "{\"parties\":0}",
         "{\"parties\":10001}",
         "{\"parties\":-1}",
@@ -133,21 +97,15 @@ async fn of_barriers() {
     table.push(bad("PUT", "/v1/barriers/step", "{\"parties\":4}", 409, "already_exists"));
     table.extend([
         bad("POST", "/v1/barriers/step/enter", "", 400, "invalid_argument"),
-        bad("POST", "/v1/barriers/step/enter?id=", "", 400, "invalid_argument"),
-        bad("POST", format!("/v1/barriers/step/enter?id={long}"), "", 400, "invalid_argument"),
-        bad("POST", "/v1/barriers/step/enter?id=%00", "", 400, "invalid_argument"),
         bad("POST", "/v1/barriers/step/enter?id=b", "", 409, "barrier_waiting"),
         bad("POST", "/v1/barriers/step/enter?id=a", "", 409, "barrier_waiting"),
         bad("POST", format!("/v1/barriers/step/enter?id=b&session={none}"), "", 410, "session_expired"),
-        bad("POST", "/v1/barriers/step/enter?id=b&session=x", "", 400, "invalid_argument"),
         bad("POST", "/v1/barriers/step/enter?id=b&ttl=1ms", "", 400, "invalid_argument"),
         bad("POST", format!("/v1/barriers/step/enter?session={none}&ttl=5s"), "", 400, "invalid_argument"),
         bad("POST", "/v1/barriers/step/enter?id=b&hold=true&keep=true", "", 400, "invalid_argument"),
         bad("POST", "/v1/barriers/step/enter?id=b&on_disconnect=expire", "", 400, "unknown_parameter"),
-        bad("POST", "/v1/barriers/step/enter?id=b&keep=perhaps", "", 400, "invalid_argument"),
         bad("POST", "/v1/barriers/step/enter?id=b&wait=11m", "", 400, "invalid_argument"),
         bad("POST", "/v1/barriers/step/enter?id=b&parties=1", "", 400, "unknown_parameter"),
-        bad("POST", "/v1/barriers/step/enter?id=b&generation=0", "", 400, "invalid_argument"),
         bad("POST", "/v1/barriers/step/enter?id=b&generation=99999", "", 400, "invalid_argument"),
         bad("POST", "/v1/barriers/gate/enter?id=b", "", 409, "already_exists"),
         bad("POST", "/v1/barriers/nobody/enter?id=b", "", 404, "barrier_not_found"),
@@ -159,12 +117,10 @@ async fn of_barriers() {
         bad("POST", "/v1/barriers/step/open", "", 409, "already_exists"),
         bad("POST", "/v1/barriers/step/await", "", 409, "already_exists"),
         bad("POST", "/v1/barriers/nobody/await", "", 404, "barrier_not_found"),
-        bad("POST", "/v1/barriers/gate/await?wait=-1s", "", 400, "invalid_argument"),
         bad("DELETE", "/v1/barriers/nobody", "", 404, "barrier_not_found"),
+        bad("PUT", "/v1/barriers/", "", 404, "route_not_found"),
         bad("GET", "/v1/barriers/nobody", "", 404, "barrier_not_found"),
     ]);
-    table.extend(numbers("POST", "/v1/barriers/step/enter?id=b&generation="));
-    table.extend(names("PUT", "/v1/barriers/", ""));
     all_are_refused(&cluster.nodes[0], table).await;
     let http = cluster.nodes[0].http();
     http.put("/v1/barriers/large", "{\"parties\":10000,\"timeout\":\"24h\"}").expect(201).await;
@@ -176,16 +132,12 @@ async fn of_barriers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn of_latches() {
     let cluster = furnished().await;
-    let long = "n".repeat(513);
     let mut table = vec![
         bad("PUT", "/v1/latches/l", "{\"count\":2}", 409, "already_exists"),
         bad("POST", "/v1/latches/l/count_down", "", 400, "invalid_argument"),
-        bad("POST", "/v1/latches/l/count_down?id=", "", 400, "invalid_argument"),
-        bad("POST", format!("/v1/latches/l/count_down?id={long}"), "", 400, "invalid_argument"),
         bad("POST", "/v1/latches/l/count_down?id=stranger", "", 404, "member_not_found"),
         bad("POST", "/v1/latches/nobody/count_down?id=a", "", 404, "latch_not_found"),
         bad("POST", "/v1/latches/l/await", "", 409, "latch_closed"),
-        bad("POST", "/v1/latches/l/await?wait=1y", "", 400, "invalid_argument"),
         bad("POST", "/v1/latches/l/await?session=x", "", 400, "unknown_parameter"),
         bad("POST", "/v1/latches/nobody/await", "", 404, "latch_not_found"),
         bad("DELETE", "/v1/latches/nobody", "", 404, "latch_not_found"),
@@ -196,7 +148,6 @@ async fn of_latches() {
         table.push(bad("PUT", "/v1/latches/new", body, 400, "invalid_argument"));
     }
     table.push(bad("PUT", "/v1/latches/new", members(1_001), 400, "invalid_argument"));
-    table.extend(names("POST", "/v1/latches/", "/count_down?id=a"));
     all_are_refused(&cluster.nodes[0], table).await;
     let http = cluster.nodes[0].http();
     http.put("/v1/latches/large", "{\"count\":10000}").expect(201).await;
@@ -219,32 +170,22 @@ async fn of_groups() {
     let cluster = furnished().await;
     let none = "7000000000000001";
     let member = "/v1/groups/g/members/m";
-    let mut table = vec![
+    let table = vec![
         bad("PUT", format!("{member}?ttl=5s"), vec![b'x'; 4_097], 413, "too_large"),
         bad("PUT", format!("{member}?session={none}"), "x", 410, "session_expired"),
         bad("PUT", format!("{member}?session={none}&hold=true"), "x", 400, "invalid_argument"),
         bad("PUT", format!("{member}?ttl=1ms"), "x", 400, "invalid_argument"),
-        bad("PUT", format!("{member}?progress=101"), "x", 400, "invalid_argument"),
         bad("PUT", format!("{member}?weight=1"), "x", 400, "unknown_parameter"),
         bad("PUT", member, "x", 400, "invalid_argument").with("content-type", "nonsense"),
         bad("PUT", "/v1/groups/g/members/new", "x", 404, "member_not_found"),
         bad("POST", member, "x", 405, "method_not_allowed"),
         bad("DELETE", format!("{member}?session={none}"), "", 404, "member_not_found"),
-        bad("DELETE", format!("{member}?session=x"), "", 400, "invalid_argument"),
         bad("GET", "/v1/groups/g/members/nobody", "", 404, "member_not_found"),
-        bad("GET", "/v1/groups/g?slots=0", "", 400, "invalid_argument"),
-        bad("GET", "/v1/groups/g?slots=4097", "", 400, "invalid_argument"),
-        bad("GET", "/v1/groups/g?min=0", "", 400, "invalid_argument"),
-        bad("GET", "/v1/groups/g?min=10001&wait=1s", "", 400, "invalid_argument"),
         bad("GET", "/v1/groups/g?min=1&after=1", "", 400, "unknown_parameter"),
         bad("GET", "/v1/groups/g?watch=true&min=1", "", 400, "unknown_parameter"),
+        bad("DELETE", format!("/v1/groups/g/members/?session={none}"), "", 404, "route_not_found"),
         bad("DELETE", "/v1/groups/g", "", 405, "method_not_allowed"),
     ];
-    table.extend(numbers("PUT", &format!("{member}?progress=")));
-    table.extend(numbers("GET", "/v1/groups/g?slots="));
-    table.extend(numbers("GET", "/v1/groups/g?wait=1s&min="));
-    table.extend(names("PUT", "/v1/groups/", "/members/m?ttl=5s"));
-    table.extend(names("DELETE", "/v1/groups/g/members/", "?session=7000000000000001"));
     all_are_refused(&cluster.nodes[0], table).await;
     let http = cluster.nodes[0].http();
     http.put(&format!("{member}?progress=100"), vec![b'x'; 4_096]).expect(200).await;

@@ -1,12 +1,15 @@
 //! Every parameter and every JSON body of every endpoint, given wrongly: a problem that names it, and nothing changed.
 //!
-//! What is wrong is decided by the OpenAPI document: a value that does not fit the schema of its parameter.
+//! What is wrong is decided by the OpenAPI document: a value that does not fit the schema of its parameter. So a new
+//! parameter needs no test here. What a schema cannot say (state, parameters that exclude each other, bounds of
+//! durations), headers and the members of bodies are rows in `tests/it/bad_input.rs` and `tests/it/bad_meetings.rs`.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
 use jsonschema::Validator;
-use serde_json::{Value, json};
+use serde_json::{Number, Value, json};
 
 use crate::client::{Answer, Client, request};
 use crate::document::{Example, example, operations};
@@ -14,15 +17,17 @@ use crate::server::start;
 
 const SESSION: &str = "7000000000000001";
 
-/// Values as they stand in a query, decoded for the schema.
-fn candidates() -> Vec<(String, String)> {
-    let plain = [
+/// Values that do not fit a schema, as they stand in a URL: odd ones, and those just beyond its bounds.
+fn wrong_values(schema: &Value) -> Vec<String> {
+    let odd = [
         "",
         "x",
         "-1",
+        "--1",
         "0",
         "1.5",
         "1e3",
+        "1e9s",
         "+1",
         "0x10",
         "9007199254740993",
@@ -39,13 +44,26 @@ fn candidates() -> Vec<(String, String)> {
         "../..",
         "locks/",
         "8000000000000001",
+        "\0",
+        "a\nb\u{1b}[31m",
+        &"k".repeat(5000),
     ];
-    let mut all: Vec<(String, String)> =
-        plain.iter().map(|text| (text.replace('+', "%2B"), (*text).to_owned())).collect();
-    all.push(("%00".into(), "\0".into()));
-    all.push(("a%0Ab%1B[31m".into(), "a\nb\u{1b}[31m".into()));
-    all.push(("k".repeat(5000), "k".repeat(5000)));
-    all
+    let bound = |name: &str| schema[name].as_number().and_then(Number::as_i128);
+    let beyond = [
+        bound("minimum").map(|least| (least - 1).to_string()),
+        bound("maximum").map(|most| (most + 1).to_string()),
+        bound("maxLength").map(|most| (0..=most).map(|_| 'k').collect()),
+    ];
+    let all: BTreeSet<&str> = odd.into_iter().chain(beyond.iter().flatten().map(String::as_str)).collect();
+    let validator = jsonschema::draft202012::new(schema).expect("a schema");
+    all.into_iter().filter(|text| !fits(schema, &validator, text)).map(escaped).collect()
+}
+
+fn escaped(text: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-.,".contains(&byte);
+    text.bytes()
+        .map(|byte| if plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") })
+        .collect()
 }
 
 /// Whether a text is a value of the parameter. Schemas of parameters stand alone.
@@ -84,10 +102,8 @@ async fn refused(address: SocketAddr, method: &str, request: &Example, name: &st
     }
     // A header and its twin in the query are told by the name of the header.
     let (text, header) = (answer.text(), name.replace('_', "-"));
-    let named = answer.status == 413 || text.contains(name) || text.contains(&header);
-    // A name that is wrong in a way that makes it another path is another matter.
-    let elsewhere = [404, 405].contains(&answer.status);
-    if !(400..500).contains(&answer.status) || !(named || elsewhere) {
+    let named = text.contains(name) || text.contains(&header);
+    if answer.status != 400 || answer.code() != "invalid_argument" || !named {
         let short: String = request.target.chars().take(120).collect();
         let _ = writeln!(wrong, "{method} {short} ({name}): {} {}", answer.status, answer.text());
     }
@@ -126,11 +142,7 @@ async fn wrong_parameters(
     let params = operation["parameters"].as_array().expect("parameters");
     for param in params.iter().filter(|param| param["in"] == "query") {
         let name = param["name"].as_str().expect("a name");
-        let schema = jsonschema::draft202012::new(&param["schema"]).expect("a schema");
-        for (raw, text) in candidates() {
-            if fits(&param["schema"], &schema, &text) {
-                continue;
-            }
+        for raw in wrong_values(&param["schema"]) {
             let asked = example(path, operation, None, "", SESSION);
             let (head, given) = asked.target.split_once('?').unwrap_or((&asked.target, ""));
             let with = param["x-with"].as_str().unwrap_or_default();
@@ -144,6 +156,22 @@ async fn wrong_parameters(
             pairs.push(&wrong_pair);
             let request = Example { target: format!("{head}?{}", pairs.join("&")), ..asked.clone() };
             refused(address, method, &request, name, &mut wrong).await;
+            sent += 1;
+        }
+    }
+    // Names and keys only: a malformed id is mostly answered as not found.
+    for param in
+        params.iter().filter(|param| param["in"] == "path" && param["schema"]["maxLength"].is_number())
+    {
+        let slot = format!("{{{}}}", param["name"].as_str().expect("a name"));
+        let mut values = wrong_values(&param["schema"]);
+        // Without its last part a path is that of a list, or of nothing.
+        values.retain(|raw| !raw.is_empty() || !path.ends_with(&slot));
+        // A name is UTF-8; a key, which has no pattern, may be any bytes.
+        values.extend(param["schema"].get("pattern").map(|_| "%FF".to_owned()));
+        for raw in &values {
+            let request = example(&path.replace(&slot, raw), operation, None, needs, SESSION);
+            refused(address, method, &request, "path", &mut wrong).await;
             sent += 1;
         }
     }
@@ -168,6 +196,7 @@ async fn every_json_body_given_wrongly_is_refused_and_changes_nothing() {
             "\"x\"",
             "7",
             "null x",
+            "{} x",
             "{\"whatch\":1}",
             "{}{}",
             "{\"a\":1,\"a\":2}",
