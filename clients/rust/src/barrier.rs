@@ -7,8 +7,10 @@ use coracle_api::SessionId;
 use reqwest::{Method, StatusCode};
 
 use crate::call::Call;
+use crate::errand::{PATIENCE, Tried};
 use crate::escape::escape;
 use crate::lock::STEP;
+use crate::ticket::{Name, Ticket};
 use crate::{Coracle, Error, Session, WatchBuilder};
 
 /// A barrier. For what can go wrong see [`Error`].
@@ -157,7 +159,7 @@ impl Enter {
         self
     }
 
-    /// Come, and wait until all have. Dropping the future steps out, best effort; that breaks a cyclic barrier for the
+    /// Come, and wait until all have. Dropping the future steps out; that breaks a cyclic barrier for the
     /// others, as does a wait that runs out.
     ///
     /// # Errors
@@ -165,18 +167,21 @@ impl Enter {
     /// after one; see [`Error`].
     pub async fn wait_for_all(mut self) -> Result<api::Entered, Error> {
         let end = Instant::now().checked_add(self.wait);
-        let mut step_out = StepOut { enter: self.clone(), armed: !self.wait.is_zero() };
-        let result = self.until(end).await;
-        step_out.armed = false;
-        if let Err(Error::NotAcquired { .. }) = result {
-            let call = self.barrier.leave_call(&self.id, self.session);
-            // It may have come to pass in the last moment; then there is nothing to step out of.
-            let _ = self.barrier.client.send(call).await;
+        let client = &self.barrier.client;
+        // The server takes no name for an arrival whose session it makes itself.
+        let name = if self.ttl.is_some() { Name::NONE } else { Name::draw(client) };
+        let step_out = self.barrier.leave_call(&self.id, self.session);
+        let mut ticket =
+            Ticket::new(client, name, vec![step_out], Tried::For(self.ttl.unwrap_or(PATIENCE))).await;
+        let result = self.until(&mut ticket, end).await;
+        match &result {
+            Err(error) if error.code() != Some(api::Code::BarrierBroken) => ticket.withdraw(error).await,
+            _ => ticket.forget(),
         }
         result
     }
 
-    async fn until(&mut self, end: Option<Instant>) -> Result<api::Entered, Error> {
+    async fn until(&mut self, ticket: &mut Ticket, end: Option<Instant>) -> Result<api::Entered, Error> {
         loop {
             let left = end.map_or(STEP, |end| end.saturating_duration_since(Instant::now()));
             let call = Call::change(Method::POST, format!("{}/enter", self.barrier.path))
@@ -186,37 +191,19 @@ impl Enter {
                 .waiting(left.min(STEP))
                 .flag("keep", !self.wait.is_zero())
                 .query_some("generation", self.generation);
-            let answer = self.barrier.client.send(call).await?;
+            let answer = ticket.send(call).await?;
             if answer.status != StatusCode::ACCEPTED {
                 return answer.json();
             }
             let entering: api::Entering = answer.json()?;
             self.generation = entering.generation;
+            ticket.ends_by(
+                &self.barrier.leave_call(&self.id, self.session).query_some("generation", self.generation),
+            );
             if end.is_some_and(|end| Instant::now() >= end) {
                 let name = self.barrier.name.clone();
                 return Err(Error::NotAcquired { name, position: entering.position });
             }
-        }
-    }
-}
-
-/// Steps out when the wait is dropped.
-struct StepOut {
-    enter: Enter,
-    armed: bool,
-}
-
-impl Drop for StepOut {
-    fn drop(&mut self) {
-        if !self.armed {
-            return;
-        }
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let Enter { barrier, id, session, .. } = self.enter.clone();
-            runtime.spawn(async move {
-                let call = barrier.leave_call(&id, session);
-                barrier.client.send(call).await
-            });
         }
     }
 }

@@ -9,6 +9,7 @@ use coracle_api::{self as api, Event, Limits, Version};
 use serde::de::DeserializeOwned;
 
 use crate::call::Call;
+use crate::errand::{LastCalls, UnderWay};
 use crate::lock::{Claim, LOCKS};
 use crate::names::Names;
 use crate::semaphore::SEMAPHORES;
@@ -23,6 +24,8 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct Coracle {
     pub(crate) transport: Shared,
+    pub(crate) under_way: Arc<UnderWay>,
+    pub(crate) last_calls: Arc<LastCalls>,
     deadline: Duration,
 }
 
@@ -331,6 +334,7 @@ impl Builder {
     /// # Errors
     /// A URL is malformed, there is none, or the TLS files cannot be used.
     pub fn build(self) -> Result<Coracle, Error> {
+        let last_calls = Arc::new(LastCalls::new(self.clone()));
         if self.endpoints.is_empty() {
             return Err(Error::Invalid("at least one endpoint is needed".to_owned()));
         }
@@ -359,7 +363,12 @@ impl Builder {
             show_only: self.show_only,
             forgotten: AtomicU64::new(0),
         };
-        Ok(Coracle { transport: Arc::new(transport), deadline: self.deadline })
+        Ok(Coracle {
+            transport: Arc::new(transport),
+            under_way: Arc::default(),
+            last_calls,
+            deadline: self.deadline,
+        })
     }
 }
 

@@ -94,6 +94,14 @@ impl Error {
         }
     }
 
+    /// Whether the time ran out before any node said yes or no.
+    pub(crate) fn is_undecided(&self) -> bool {
+        match self {
+            Error::Problem(problem) => matches!(problem.retry, Retry::SameRequest | Retry::OtherNode),
+            other => matches!(other, Error::Unreachable { .. }),
+        }
+    }
+
     /// Whether the call may have had an effect.
     #[must_use]
     pub fn effect(&self) -> Effect {

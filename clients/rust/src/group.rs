@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use coracle_api as api;
 use coracle_api::Value;
-use futures::StreamExt as _;
 use reqwest::{Method, StatusCode};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
@@ -14,6 +13,7 @@ use crate::backoff::Backoff;
 use crate::call::Call;
 use crate::escape::escape;
 use crate::lock::STEP;
+use crate::ticket::Name;
 use crate::{Coracle, Error, Session, WatchBuilder};
 
 /// A group. For what can go wrong see [`Error`].
@@ -85,6 +85,12 @@ struct Said {
     progress: Option<u8>,
 }
 
+/// One stay in the group. All that it says carries its name, so nothing brings it back once it was taken out.
+struct Member {
+    session: Session,
+    name: Name,
+}
+
 /// A member to be.
 #[derive(Debug, Clone)]
 #[must_use = "one is in the group by awaiting start()"]
@@ -115,33 +121,34 @@ impl Join {
     /// # Errors
     /// If it cannot join now; see [`Error`].
     pub async fn start(self) -> Result<Membership, Error> {
-        let session = self.session().await?;
-        let joined = self.put(&session, &self.said).await?;
+        let (member, joined) = self.enter(&self.said).await?;
         let shared = Arc::new(Shared {
             said: Mutex::new(self.said.clone()),
             changed: Notify::new(),
             joined: watch::Sender::new(Some(joined)),
-            session: Mutex::new(session.clone()),
+            session: watch::Sender::new(member.session.clone()),
             removed: watch::Sender::new(false),
         });
-        let keeper = tokio::spawn(keep(self, Arc::clone(&shared), session)).abort_handle();
+        let keeper = tokio::spawn(keep(self, Arc::clone(&shared), member)).abort_handle();
         Ok(Membership { shared, keeper })
     }
 
-    async fn session(&self) -> Result<Session, Error> {
+    async fn enter(&self, said: &Said) -> Result<(Member, api::Joined), Error> {
         let mut open = self.group.client.session().name(format!("member {}", self.id));
         if let Some(ttl) = self.ttl {
             open = open.ttl(ttl);
         }
-        open.open().await
+        let member = Member { session: open.open().await?, name: Name::draw(&self.group.client) };
+        let joined = self.put(&member, said).await?;
+        Ok((member, joined))
     }
 
-    async fn put(&self, session: &Session, said: &Said) -> Result<api::Joined, Error> {
+    async fn put(&self, member: &Member, said: &Said) -> Result<api::Joined, Error> {
         let call = Call::change(Method::PUT, self.group.member(&self.id))
-            .query("session", session.id().to_string())
+            .query("session", member.session.id().to_string())
             .query_some("progress", said.progress)
             .body(said.payload.bytes.clone(), &said.payload.content_type);
-        self.group.client.ask(call).await
+        self.group.client.ask(member.name.on(call)).await
     }
 }
 
@@ -158,7 +165,7 @@ struct Shared {
     changed: Notify,
     /// The last answer to joining; `None` while it is no member.
     joined: watch::Sender<Option<api::Joined>>,
-    session: Mutex<Session>,
+    session: watch::Sender<Session>,
     /// It was taken out.
     removed: watch::Sender<bool>,
 }
@@ -191,11 +198,19 @@ impl Membership {
         self.shared.joined.subscribe()
     }
 
-    /// Wait until it is out for good: somebody took the member out, or another has joined under its name.
+    /// Wait until it is out for good: somebody took the member out, or another has joined under its name. That is
+    /// heard within about a second.
     pub async fn removed(&self) {
         let mut removed = self.shared.removed.subscribe();
-        // The sender is ours.
-        let _ = removed.wait_for(|removed| *removed).await;
+        let mut session = self.shared.session.subscribe();
+        loop {
+            let _listener = session.borrow_and_update().listen();
+            // Both senders are ours.
+            tokio::select! {
+                _ = removed.wait_for(|removed| *removed) => return,
+                _ = session.changed() => {}
+            }
+        }
     }
 
     /// Leave, and be sure of it.
@@ -204,7 +219,7 @@ impl Membership {
     /// See [`Error`].
     pub async fn leave(self) -> Result<(), Error> {
         self.keeper.abort();
-        let session = self.shared.session.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let session = self.shared.session.borrow().clone();
         session.close().await
     }
 }
@@ -217,27 +232,34 @@ impl Drop for Membership {
 }
 
 /// Say what is new, and come back whenever the session is lost.
-async fn keep(join: Join, shared: Arc<Shared>, mut session: Session) {
+async fn keep(join: Join, shared: Arc<Shared>, mut member: Member) {
     loop {
-        tokio::select! {
+        let is_removed = tokio::select! {
             biased;
-            () = taken_out(&join, &session) => {
-                shared.joined.send_replace(None);
-                shared.removed.send_replace(true);
-                return;
-            }
-            _ = session.lost() => {
-                shared.joined.send_replace(None);
-                session = again(&join, &shared).await;
-            }
-            () = shared.changed.notified() => {
-                let said = shared.said.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                if let Ok(joined) = join.put(&session, &said).await {
-                    shared.joined.send_replace(Some(joined));
-                } else {
-                    tokio::time::sleep(Duration::from_millis(200)).await;
-                    shared.changed.notify_one();
-                }
+            () = taken_out(&join, &member.session) => true,
+            _ = member.session.loss_of(None) => false,
+            () = say_news(&join, &shared, &member) => true,
+        };
+        shared.joined.send_replace(None);
+        if is_removed {
+            shared.removed.send_replace(true);
+            return;
+        }
+        member = again(&join, &shared).await;
+    }
+}
+
+/// Say what is new, until the answer is that the member was taken out.
+async fn say_news(join: &Join, shared: &Shared, member: &Member) {
+    loop {
+        shared.changed.notified().await;
+        let said = shared.said.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        match join.put(member, &said).await {
+            Ok(joined) => drop(shared.joined.send_replace(Some(joined))),
+            Err(error) if error.code() == Some(api::Code::ClaimEnded) => return,
+            Err(_) => {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                shared.changed.notify_one();
             }
         }
     }
@@ -245,8 +267,8 @@ async fn keep(join: Join, shared: Arc<Shared>, mut session: Session) {
 
 /// Wait until somebody takes the member of this session out.
 async fn taken_out(join: &Join, session: &Session) {
-    let mut losses = Box::pin(session.losses());
-    while let Some(lost) = losses.next().await {
+    let mut losses = session.told_losses();
+    while let Some(lost) = losses.recv().await {
         if lost.family == "groups" && lost.name == join.group.name && lost.item.as_deref() == Some(&*join.id)
         {
             return;
@@ -257,16 +279,14 @@ async fn taken_out(join: &Join, session: &Session) {
 }
 
 /// A new session, and a member again, however long it takes.
-async fn again(join: &Join, shared: &Shared) -> Session {
+async fn again(join: &Join, shared: &Shared) -> Member {
     let mut backoff = Backoff::default();
     loop {
         let said = shared.said.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Ok(session) = join.session().await
-            && let Ok(joined) = join.put(&session, &said).await
-        {
-            *shared.session.lock().unwrap_or_else(PoisonError::into_inner) = session.clone();
+        if let Ok((member, joined)) = join.enter(&said).await {
+            shared.session.send_replace(member.session.clone());
             shared.joined.send_replace(Some(joined));
-            return session;
+            return member;
         }
         tokio::time::sleep(backoff.next()).await;
     }

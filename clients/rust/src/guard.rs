@@ -9,7 +9,8 @@ use coracle_api::{Code, Mode};
 use crate::escape::escape;
 use crate::keeper::Grant;
 use crate::lock::Claim;
-use crate::{Coracle, Error, LossReason, Session};
+use crate::ticket::Ticket;
+use crate::{Error, LossReason, Session};
 
 /// Proof of a claim, to be carried by whatever the claim protects. Refused with 412 `fence_stale` once the
 /// claim is no longer current.
@@ -46,33 +47,32 @@ impl fmt::Display for Fence {
     }
 }
 
-/// A held lock, permits of a semaphore, or a term as the leader. Dropping it gives it back, best effort;
-/// [`ClaimGuard::release`] is sure.
+/// A held lock, permits of a semaphore, or a term as the leader. Dropping it gives it back in the background;
+/// [`ClaimGuard::release`] waits for that, and tells whether it was ours to the end.
 ///
 /// The hold is as good as its session: a process that was paused may still *believe* it has it.
 /// Give the [`Fence`] to whatever it writes.
 #[derive(Debug)]
 pub struct ClaimGuard {
-    client: Coracle,
+    ticket: Ticket,
     claim: Claim,
     grant: Grant,
     mode: Mode,
     session: Session,
     /// The session was opened for this claim and ends with it.
     own_session: bool,
-    released: bool,
 }
 
 impl ClaimGuard {
     pub(crate) fn new(
-        client: Coracle,
+        ticket: Ticket,
         claim: Claim,
         grant: Grant,
         mode: Mode,
         session: Session,
         own_session: bool,
     ) -> Self {
-        Self { client, claim, grant, mode, session, own_session, released: false }
+        Self { ticket, claim, grant, mode, session, own_session }
     }
 
     /// The fencing token: higher than that of every earlier holder.
@@ -119,9 +119,10 @@ impl ClaimGuard {
         }
     }
 
-    /// Wait until it is lost.
+    /// Wait until it is lost. A break or transfer is heard within about a second, whatever the ttl.
     pub async fn lost(&self) -> LossReason {
-        self.session.claim_lost(&self.claim, self.grant).await
+        let _listener = self.session.listen();
+        self.session.loss_of(Some((&self.claim, self.grant))).await
     }
 
     /// Run a block for as long as the claim is held. If it is lost, the block is cancelled where it
@@ -148,38 +149,24 @@ impl ClaimGuard {
     ///
     /// # Errors
     /// [`Error::ClaimLost`] if it was not ours any more; see [`Error`].
-    pub async fn release(mut self) -> Result<(), Error> {
-        self.released = true;
-        let result = if self.own_session {
-            // One entry releases the claim and ends the session that existed for it.
-            let lost = self.check();
-            let closed = self.session.clone().close().await;
-            lost.and(closed)
-        } else {
-            self.client.send(self.claim.release(self.session.id())).await.map(drop)
+    pub async fn release(self) -> Result<(), Error> {
+        let held = self.check();
+        // Closing a session of its own would release it, too, but not tell whether the token was still current.
+        let released = self.ticket.end().await;
+        if self.own_session {
+            self.session.close_after(released.as_ref().err()).await;
+        }
+        held?;
+        let reason = match released.as_ref().err().and_then(Error::code) {
+            Some(Code::NotHolder | Code::NotLeader | Code::ClaimEnded) => LossReason::Revoked,
+            Some(Code::SessionExpired | Code::SessionNotFound) => LossReason::Expired,
+            _ => return released,
         };
-        result.map_err(|error| match error.code() {
-            Some(Code::NotHolder | Code::NotLeader) => self.loss(LossReason::Revoked),
-            Some(Code::SessionExpired | Code::SessionNotFound) => self.loss(LossReason::Expired),
-            _ => error,
-        })
+        Err(Error::ClaimLost { name: self.claim.name, reason })
     }
 
     fn loss(&self, reason: LossReason) -> Error {
         Error::ClaimLost { name: self.claim.name.clone(), reason }
-    }
-}
-
-impl Drop for ClaimGuard {
-    fn drop(&mut self) {
-        // A session of our own is closed by its own drop, which releases the claim as well.
-        if self.released || self.own_session {
-            return;
-        }
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let (client, call) = (self.client.clone(), self.claim.release(self.session.id()));
-            runtime.spawn(async move { client.send(call).await });
-        }
     }
 }
 

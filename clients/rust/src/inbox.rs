@@ -2,15 +2,38 @@
 
 use std::time::{Duration, Instant};
 
-use coracle_api::{Receipts, SessionId, SettledMany, Span};
+use coracle_api::{Code, Receipts, SessionId, SettledMany, Span};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 
 use crate::call::Call;
+use crate::clock::Moment;
+use crate::errand::{Errand, LINGER, PATIENCE, Tried, send_or_undo, wait_for_earlier};
+use crate::transport::Answer;
 use crate::{Coracle, Error};
 
 /// Longest single request of a wait: a node that died silently costs no more than this.
 const STEP: Duration = Duration::from_secs(20);
+
+/// How long after its start a receive that may wait is heard out when its caller has gone: enough for messages that were
+/// ready. After that it is cut, so that later ones go to somebody who is there.
+const AT_ONCE: Duration = Duration::from_millis(100);
+
+/// The answer to a receive.
+pub(crate) trait Batch: DeserializeOwned + Send {
+    /// Whether it ends a wait.
+    fn has_news(&self) -> bool;
+
+    fn receipts(&self) -> Vec<String>;
+
+    /// Keep the deliveries whose receipts pass.
+    fn retain(&mut self, keep: impl Fn(&str) -> bool);
+
+    /// How long its deliveries last, if the client keeps track of that.
+    fn visibility(&self, _asked: Option<Duration>) -> Option<Duration> {
+        None
+    }
+}
 
 /// Where messages are received and settled, by its path.
 #[derive(Debug, Clone)]
@@ -47,13 +70,31 @@ impl Inbox {
         self.client.ask(call.json(&Receipts { receipts })?).await
     }
 
-    /// Receive until an answer has what is `enough`, or the wait is over; and when that answer was asked for.
-    pub(crate) async fn receive<T: DeserializeOwned>(
+    /// An errand that acknowledges deliveries.
+    pub(crate) fn ack_later(&self, receipts: Vec<String>) -> Option<Errand> {
+        self.errand(self.change("ack"), receipts)
+    }
+
+    /// An errand that gives back deliveries which nobody has seen: at once, and uncounted.
+    pub(crate) fn give_back(&self, receipts: Vec<String>) -> Option<Errand> {
+        self.errand(self.change("nack").query("delay", "0s").query("count", "false"), receipts)
+    }
+
+    fn errand(&self, call: Call, receipts: Vec<String>) -> Option<Errand> {
+        if receipts.is_empty() {
+            return None;
+        }
+        Some(Errand::new(&self.client, call.json(&Receipts { receipts }).ok()?, Tried::For(PATIENCE)))
+    }
+
+    /// Receive until there is news or the wait is over; and from when the visibility counts. An answer that comes after the
+    /// future was dropped is shown to `unseen`, and its deliveries are given back.
+    pub(crate) async fn receive<T: Batch>(
         &self,
         terms: &Terms,
         mut acks: Vec<String>,
-        enough: impl Fn(&T) -> bool,
-    ) -> Result<(T, Instant), Error> {
+        unseen: impl Fn(&T) + Clone + Send + 'static,
+    ) -> Result<(T, Moment), Error> {
         let end = Instant::now().checked_add(terms.wait);
         loop {
             let left = end.map_or(STEP, |end| end.saturating_duration_since(Instant::now()));
@@ -69,12 +110,39 @@ impl Inbox {
             if !left.is_zero() {
                 call = call.waiting(left.min(STEP));
             }
-            let answer = self.client.send(call).await?;
-            let (sent, received) = (answer.sent, answer.json()?);
-            if enough(&received) || left.is_zero() {
-                return Ok((received, sent));
+            wait_for_earlier(&self.client, &call).await;
+            let (inbox, unseen) = (self.clone(), unseen.clone());
+            let undo =
+                move |answer: &Answer| inbox.give_back(answer.json::<T>().inspect(unseen).ok()?.receipts());
+            let linger = if left.is_zero() { LINGER } else { AT_ONCE };
+            let answer = send_or_undo(&self.client, call, linger, undo).await?;
+            let mut batch: T = answer.json()?;
+            // An older server does not tell how long it waited: then much of the time may only seem to be gone.
+            let visibility = batch.visibility(terms.visibility);
+            let is_recent = |since: &Moment| visibility.is_none_or(|time| !(*since + time / 3).has_come());
+            let since = match answer.took_effect().filter(is_recent) {
+                Some(since) => since,
+                // They last as long as the session; a renewal would set them a time.
+                None if terms.session.is_some() && visibility.or(terms.visibility).is_none() => answer.sent,
+                None => self.confirm(&mut batch, visibility.or(terms.visibility)).await?,
+            };
+            if batch.has_news() || left.is_zero() {
+                return Ok((batch, since));
             }
         }
+    }
+
+    /// Renew deliveries of unknown age, and leave out those that are over; from when the rest count.
+    async fn confirm(&self, batch: &mut impl Batch, visibility: Option<Duration>) -> Result<Moment, Error> {
+        let asked = Moment::now();
+        let Some(giving_back) = self.give_back(batch.receipts()) else { return Ok(asked) };
+        let renewed = match self.renew(batch.receipts(), visibility).await {
+            Err(error) if error.code() == Some(Code::ReceiptStale) => Vec::new(),
+            renewed => renewed?.items,
+        };
+        giving_back.cancel();
+        batch.retain(|receipt| renewed.iter().any(|item| item.ok && item.receipt == receipt));
+        Ok(asked)
     }
 }
 
@@ -88,7 +156,7 @@ pub(crate) struct Terms {
 }
 
 /// Messages to be received from a [`crate::Queue`] or [`crate::Subscription`]; await it for one answer. Nothing to be
-/// had is an empty one.
+/// had is an empty one. If the future is dropped, what has arrived for it is given back, uncounted.
 #[derive(Debug, Clone)]
 #[must_use = "nothing is received before it is awaited"]
 pub struct Receive<S> {

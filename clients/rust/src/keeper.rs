@@ -3,20 +3,29 @@
 //! Validity is counted from when the last answered renewal was *sent*, so it ends here before it ends at the
 //! server. Once lost, a session is never revived: whoever needs one opens another.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+mod lookout;
+mod renewal;
+mod status;
 
-use coracle_api::{Code, Hold, Lost, Progress, SessionId, SessionRenew, SessionRenewed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use coracle_api::{Code, Lost, Progress, SessionId};
 use futures::Stream;
 use reqwest::Method;
-use tokio::sync::{Notify, watch};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::AbortHandle;
 
-use crate::backoff::Backoff;
 use crate::call::Call;
+use crate::clock::{self, Moment};
+use crate::errand::{Errand, Tried};
 use crate::lock::Claim;
-use crate::transport::{Answer, Failure};
 use crate::{Coracle, Error, LossReason};
+
+use lookout::Listener;
+pub(crate) use status::Grant;
+use status::Status;
 
 /// How a session stands, by our own clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +49,8 @@ pub struct Session {
 struct Inner {
     shared: Arc<Shared>,
     keeper: AbortHandle,
+    /// Where the keeper runs.
+    runtime: Handle,
 }
 
 #[derive(Debug)]
@@ -50,48 +61,21 @@ struct Shared {
     status: watch::Sender<Status>,
     progress: Mutex<Option<Progress>>,
     renew_now: Notify,
+    /// How many wait for a loss.
+    listeners: watch::Sender<usize>,
 }
 
+/// A look at a session that does not keep it open.
 #[derive(Debug, Clone)]
-pub(crate) struct Status {
-    state: SessionState,
-    valid_until: Instant,
-    /// What was taken away, by renewals' own account, in the order in which it was told.
-    revoked: Arc<Vec<Lost>>,
-    /// Up to which revision that is told; `None` before the first renewal.
-    seen: Option<u64>,
-    /// Our work does not move, by the last renewal's account.
-    stalled: bool,
-    /// What the session held, and at which revision the answering node looked.
-    held: Option<(u64, Arc<Vec<Hold>>)>,
+pub(crate) struct Life {
+    status: watch::Receiver<Status>,
+    /// Where it is renewed.
+    pub runtime: Handle,
 }
 
-/// What a claim got: its token, and a revision at which it had it.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Grant {
-    pub token: u64,
-    pub revision: u64,
-}
-
-impl Status {
-    /// Why a claim, or with `None` the session, is lost at `now`, if it is.
-    fn loss(&self, now: Instant, claim: Option<(&Claim, Grant)>) -> Option<LossReason> {
-        if let SessionState::Lost(reason) = self.state {
-            return Some(reason);
-        }
-        if now >= self.valid_until {
-            return Some(LossReason::OutOfTime);
-        }
-        let (claim, Grant { token, revision: granted }) = claim?;
-        // A lock and permits of one name may have one token.
-        let is = |family: &str, name: &str| family == claim.family.name && name == claim.name;
-        let told = self.revoked.iter().any(|lost| is(&lost.family, &lost.name) && lost.token == Some(token));
-        // A node that looked before the grant cannot know of it: absence counts only from there on.
-        let missing = self.held.as_ref().is_some_and(|(revision, holds)| {
-            *revision >= granted
-                && !holds.iter().any(|hold| is(&hold.family, &hold.name) && hold.token == token)
-        });
-        (told || missing).then_some(LossReason::Revoked)
+impl Life {
+    pub fn goes_on(&self) -> bool {
+        self.status.borrow().loss(None).is_none()
     }
 }
 
@@ -102,26 +86,27 @@ impl Session {
         id: SessionId,
         ttl: Duration,
         valid_for: Duration,
-        sent: Instant,
+        sent: Moment,
     ) -> Self {
-        let status = Status {
-            state: SessionState::Active,
-            valid_until: sent + valid_for,
-            revoked: Arc::default(),
-            seen: None,
-            stalled: false,
-            held: None,
-        };
         let shared = Arc::new(Shared {
             client,
             id,
             ttl,
-            status: watch::Sender::new(status),
+            status: watch::Sender::new(Status::new(sent + valid_for)),
             progress: Mutex::new(None),
             renew_now: Notify::new(),
+            listeners: watch::Sender::new(0),
         });
-        let keeper = tokio::spawn(keep(Arc::clone(&shared), sent)).abort_handle();
-        Self { inner: Arc::new(Inner { shared, keeper }) }
+        // An opening that was repeated has less than the ttl left.
+        let due = sent + valid_for.saturating_sub(ttl / 3 * 2);
+        let (runtime, kept) = (Handle::current(), Arc::clone(&shared));
+        let keeper = runtime.spawn(async move {
+            tokio::select! {
+                reason = renewal::keep(&kept, due) => kept.set_state(SessionState::Lost(reason)),
+                () = lookout::look_out(&kept) => {}
+            }
+        });
+        Self { inner: Arc::new(Inner { shared, keeper: keeper.abort_handle(), runtime }) }
     }
 
     #[must_use]
@@ -137,15 +122,8 @@ impl Session {
     #[must_use]
     pub fn state(&self) -> SessionState {
         let status = self.inner.shared.status.borrow();
-        if status.state != SessionState::Active && status.state != SessionState::Suspended {
-            return status.state;
-        }
         // The clock is right even when the keeper had no chance to run.
-        if Instant::now() >= status.valid_until {
-            SessionState::Lost(LossReason::OutOfTime)
-        } else {
-            status.state
-        }
+        status.loss(None).map_or(status.state, SessionState::Lost)
     }
 
     /// Time for which the session is still ours without another renewal; zero once lost.
@@ -153,7 +131,7 @@ impl Session {
     pub fn valid_for(&self) -> Duration {
         match self.state() {
             SessionState::Lost(_) => Duration::ZERO,
-            _ => self.inner.shared.status.borrow().valid_until.saturating_duration_since(Instant::now()),
+            _ => self.inner.shared.status.borrow().valid_until.left(),
         }
     }
 
@@ -181,56 +159,54 @@ impl Session {
         self.inner.shared.status.borrow().stalled
     }
 
-    /// What is taken from the session while it lives, from its opening on: locks that an operator breaks, keys and
-    /// registrations that somebody removes. Told by renewals; ends with the session.
+    /// What is taken from the session while it lives: locks that an operator breaks, keys and registrations that somebody
+    /// removes. Begins with the latest 1024 losses before this call, misses none after it, and ends with the session.
     pub fn losses(&self) -> impl Stream<Item = Lost> + Send + use<> {
-        let mut receiver = self.inner.shared.status.subscribe();
-        receiver.mark_changed();
-        futures::stream::unfold((receiver, 0), |(mut receiver, told)| async move {
-            loop {
-                {
-                    let status = receiver.borrow_and_update();
-                    if let Some(lost) = status.revoked.get(told) {
-                        let lost = lost.clone();
-                        drop(status);
-                        return Some((lost, (receiver, told + 1)));
-                    }
-                    if matches!(status.state, SessionState::Lost(_)) {
-                        return None;
-                    }
-                }
-                receiver.changed().await.ok()?;
-            }
+        let start = (self.told_losses(), self.inner.shared.listeners.clone());
+        futures::stream::unfold(start, |(mut losses, listeners)| async move {
+            let _listener = Listener::new(&listeners);
+            Some((losses.recv().await?, (losses, listeners)))
         })
     }
 
-    /// Wait until the session is lost.
+    /// Wait until the session is lost. If somebody else closes it, that is heard within about a second.
     pub async fn lost(&self) -> LossReason {
+        let _listener = self.listen();
         self.loss_of(None).await
     }
 
-    /// Wait until a claim of this session is lost: with the session, or alone.
-    pub(crate) async fn claim_lost(&self, claim: &Claim, grant: Grant) -> LossReason {
-        self.loss_of(Some((claim, grant))).await
+    /// Have losses told within about a second, and not only when the next renewal is due.
+    pub(crate) fn listen(&self) -> Listener {
+        Listener::new(&self.inner.shared.listeners)
     }
 
-    async fn loss_of(&self, claim: Option<(&Claim, Grant)>) -> LossReason {
+    /// Losses, as renewals tell them.
+    pub(crate) fn told_losses(&self) -> mpsc::UnboundedReceiver<Lost> {
+        let (reader, losses) = mpsc::unbounded_channel();
+        self.inner.shared.status.send_modify(|status| status.add_reader(reader));
+        losses
+    }
+
+    /// Wait until a renewal or the clock tells that a claim is lost, or with `None` the session.
+    pub(crate) async fn loss_of(&self, claim: Option<(&Claim, Grant)>) -> LossReason {
         let mut receiver = self.inner.shared.status.subscribe();
         loop {
-            let status = receiver.borrow_and_update().clone();
-            if let Some(reason) = status.loss(Instant::now(), claim) {
+            if let Some(reason) = receiver.borrow_and_update().loss(claim) {
                 return reason;
             }
-            tokio::select! {
-                changed = receiver.changed() => if changed.is_err() { return LossReason::Closed },
-                () = tokio::time::sleep_until(status.valid_until.into()) => {}
-            }
+            let valid_until = receiver.borrow().valid_until;
+            // The sender is ours.
+            let _ = clock::before(valid_until, receiver.changed()).await;
         }
+    }
+
+    pub(crate) fn life(&self) -> Life {
+        Life { status: self.inner.shared.status.subscribe(), runtime: self.inner.runtime.clone() }
     }
 
     /// Why a claim of this session is lost, if it is.
     pub(crate) fn claim_loss(&self, claim: &Claim, grant: Grant) -> Option<LossReason> {
-        self.inner.shared.status.borrow().loss(Instant::now(), Some((claim, grant)))
+        self.inner.shared.status.borrow().loss(Some((claim, grant)))
     }
 
     /// Tell how far the work has come, 0 to 100; sent at once, with a renewal.
@@ -245,63 +221,42 @@ impl Session {
     /// # Errors
     /// See [`Error`]. A session that is already gone is no error.
     pub async fn close(self) -> Result<(), Error> {
-        let shared = &self.inner.shared;
-        self.inner.keeper.abort();
-        shared.set_state(SessionState::Lost(LossReason::Closed));
-        match shared.client.send(close_call(shared.id)).await {
-            Ok(_) => Ok(()),
+        match self.inner.end().run().await {
             Err(error) if is_gone(&error) => Ok(()),
-            Err(error) => Err(error),
+            closed => closed,
+        }
+    }
+
+    /// Close the session of one claim after its last call. If no node decided that, the caller does not wait again.
+    pub(crate) async fn close_after(&self, error: Option<&Error>) {
+        let closing = self.inner.end();
+        if !error.is_some_and(Error::is_undecided) {
+            let _ = closing.run().await;
         }
     }
 }
 
 impl Shared {
     fn set_state(&self, state: SessionState) {
-        self.status.send_if_modified(|status| {
-            let over = matches!(status.state, SessionState::Lost(_));
-            let changes = !over && status.state != state;
-            if changes {
-                status.state = state;
-            }
-            changes
-        });
+        self.status.send_if_modified(|status| status.set_state(state));
     }
+}
 
-    fn renewed(&self, sent: Instant, revision: Option<u64>, renewed: SessionRenewed) {
-        self.status.send_modify(|status| {
-            if matches!(status.state, SessionState::Lost(_)) {
-                return;
-            }
-            status.state = SessionState::Active;
-            // An earlier promise stays a promise.
-            status.valid_until = status.valid_until.max(sent + renewed.valid_for.as_duration());
-            status.stalled = renewed.stalled;
-            // A node that lags behind has nothing to say of what comes after it.
-            status.seen = status.seen.max(Some(renewed.revision));
-            if !renewed.lost.is_empty() {
-                let mut revoked = (*status.revoked).clone();
-                revoked.extend(renewed.lost);
-                status.revoked = Arc::new(revoked);
-            }
-            // A node that lags behind what another one told has nothing new to say.
-            let seen = status.held.as_ref().map_or(0, |(revision, _)| *revision);
-            if let Some(revision) = revision.filter(|revision| *revision >= seen) {
-                status.held = Some((revision, Arc::new(renewed.holds)));
-            }
-        });
+impl Inner {
+    /// End it here; the errand ends it in the cluster.
+    fn end(&self) -> Errand {
+        let Shared { client, id, ttl, .. } = &*self.shared;
+        self.keeper.abort();
+        self.shared.set_state(SessionState::Lost(LossReason::Closed));
+        Errand::new(client, close_call(*id), Tried::For(*ttl)).on(&self.runtime)
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.keeper.abort();
-        let over = matches!(self.shared.status.borrow().state, SessionState::Lost(_));
-        if !over && let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let (client, id) = (self.shared.client.clone(), self.shared.id);
-            runtime.spawn(async move { client.send(close_call(id)).await });
+        if !self.shared.status.borrow().is_over() {
+            drop(self.end());
         }
-        self.shared.set_state(SessionState::Lost(LossReason::Closed));
     }
 }
 
@@ -311,67 +266,4 @@ pub(crate) fn close_call(id: SessionId) -> Call {
 
 fn is_gone(error: &Error) -> bool {
     matches!(error.code(), Some(Code::SessionNotFound | Code::SessionExpired))
-}
-
-/// Renew every third of the ttl until the session is lost.
-async fn keep(shared: Arc<Shared>, opened: Instant) {
-    let third = shared.ttl / 3;
-    let mut due = opened + third;
-    let mut backoff = Backoff::default();
-    loop {
-        let valid_until = shared.status.borrow().valid_until;
-        tokio::select! {
-            () = tokio::time::sleep_until(due.min(valid_until).into()) => {}
-            () = shared.renew_now.notified() => {}
-        }
-        let now = Instant::now();
-        if now >= valid_until {
-            return shared.set_state(SessionState::Lost(LossReason::OutOfTime));
-        }
-        // Short enough that another node gets its chance before the end.
-        let timeout = shared.client.transport.attempt_timeout.min(third).min(valid_until - now);
-        match renew(&shared, timeout).await {
-            Ok((answer, renewed)) => {
-                backoff.reset();
-                due = answer.sent + third;
-                shared.renewed(answer.sent, answer.number("coracle-revision"), renewed);
-            }
-            Err(Renewal::Gone) => return shared.set_state(SessionState::Lost(LossReason::Expired)),
-            Err(Renewal::Failed) => {
-                shared.set_state(SessionState::Suspended);
-                due = Instant::now() + backoff.next().min(third / 2);
-            }
-        }
-    }
-}
-
-enum Renewal {
-    Gone,
-    Failed,
-}
-
-async fn renew(shared: &Shared, timeout: Duration) -> Result<(Answer, SessionRenewed), Renewal> {
-    let progress = shared.progress.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let seen = shared.status.borrow().seen.filter(|revision| *revision > 0);
-    let call = Call::new(Method::POST, format!("/v1/sessions/{}/renew", shared.id)).query_some("after", seen);
-    let call = match progress {
-        Some(_) => call.json(&SessionRenew { progress: progress.clone(), meta: None }),
-        None => Ok(call),
-    };
-    let answer: Answer =
-        match shared.client.transport.once(&call.map_err(|_| Renewal::Failed)?, timeout).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(Failure::Problem { problem, .. }))
-                if matches!(problem.code, Code::SessionExpired | Code::SessionNotFound) =>
-            {
-                return Err(Renewal::Gone);
-            }
-            _ => return Err(Renewal::Failed),
-        };
-    let renewed = answer.json().map_err(|_| Renewal::Failed)?;
-    let mut told = shared.progress.lock().unwrap_or_else(PoisonError::into_inner);
-    if *told == progress {
-        *told = None;
-    }
-    Ok((answer, renewed))
 }

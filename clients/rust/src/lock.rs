@@ -9,9 +9,11 @@ use coracle_api::{
 use reqwest::{Method, StatusCode};
 
 use crate::call::Call;
+use crate::errand::{PATIENCE, Tried};
 use crate::escape::escape;
 use crate::keeper::Grant;
 use crate::session::all_pages;
+use crate::ticket::{Name, Ticket};
 use crate::{ClaimGuard, Coracle, Error, Session, WatchBuilder};
 
 /// Longest single request of a wait: a node that died silently costs no more than this, and no place in line.
@@ -102,8 +104,8 @@ impl Acquire {
         }
     }
 
-    /// Hold it with this session. A session holds a lock once: acquiring again answers the same hold, and one
-    /// release ends it.
+    /// Hold it with this session. A session holds a lock once: acquiring again answers the same hold, which
+    /// ends with the last of its guards.
     pub fn session(mut self, session: &Session) -> Self {
         self.session = Some(session.clone());
         self
@@ -169,7 +171,7 @@ impl Acquire {
         self
     }
 
-    /// Acquire it. Dropping the future gives up the place in line, best effort.
+    /// Acquire it. Dropping the future gives up this claim, also if it was granted in that moment.
     ///
     /// # Errors
     /// `lock_held` and the like without a wait, [`Error::NotAcquired`] after one, [`Error::SessionLost`] if the session ends
@@ -179,21 +181,26 @@ impl Acquire {
             Some(session) => (session.clone(), false),
             None => (self.open_session().await?, true),
         };
-        let ticket =
-            Ticket { client: self.client.clone(), claim: self.claim.clone(), session, own, settled: false };
+        let (name, release) = (Name::draw(&self.client), self.claim.release(session.id()));
+        let mut ticket = Ticket::new(&self.client, name, vec![release], Tried::During(session.life())).await;
         let result = tokio::select! {
             biased;
-            reason = ticket.session.lost() => Err(Error::SessionLost(reason)),
-            result = self.wait_in_line(ticket.session.id()) => result,
+            reason = session.loss_of(None) => Err(Error::SessionLost(reason)),
+            result = self.wait_in_line(&mut ticket, session.id()) => result,
         };
         match result {
             Ok(Granted { token, mode, revision }) => {
-                let session = ticket.settle();
+                ticket.ends_by(&self.claim.release(session.id()).query("token", token.to_string()));
                 let grant = Grant { token, revision: revision.unwrap_or(token) };
-                Ok(ClaimGuard::new(self.client, self.claim, grant, mode, session, own))
+                Ok(ClaimGuard::new(ticket, self.claim, grant, mode, session, own))
+            }
+            Err(error) if own => {
+                ticket.forget();
+                session.close_after(Some(&error)).await;
+                Err(error)
             }
             Err(error) => {
-                ticket.withdraw().await;
+                ticket.withdraw(&error).await;
                 Err(error)
             }
         }
@@ -210,7 +217,7 @@ impl Acquire {
 
     /// Ask step by step until granted or out of time. The place belongs to the session, so each step may go
     /// to another node, and a repeated step is answered with the hold it already got.
-    async fn wait_in_line(&self, session: SessionId) -> Result<Granted, Error> {
+    async fn wait_in_line(&self, ticket: &mut Ticket, session: SessionId) -> Result<Granted, Error> {
         let end = Instant::now().checked_add(self.wait);
         loop {
             let left = end.map_or(STEP, |end| end.saturating_duration_since(Instant::now()));
@@ -225,7 +232,7 @@ impl Acquire {
             if let Some(value) = &self.value {
                 call = call.body(value.bytes.clone(), &value.content_type);
             }
-            let answer = self.client.send(call).await?;
+            let answer = ticket.send(call).await?;
             if answer.status != StatusCode::ACCEPTED {
                 let revision = answer.number("coracle-revision");
                 return answer.json().map(|granted| Granted { revision, ..granted });
@@ -244,44 +251,6 @@ impl Acquire {
 impl std::fmt::Debug for Acquire {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Acquire({:?})", self.claim)
-    }
-}
-
-/// A place in line, given up when dropped without having been settled.
-struct Ticket {
-    client: Coracle,
-    claim: Claim,
-    session: Session,
-    own: bool,
-    settled: bool,
-}
-
-impl Ticket {
-    fn settle(mut self) -> Session {
-        self.settled = true;
-        self.session.clone()
-    }
-
-    async fn withdraw(mut self) {
-        self.settled = true;
-        if self.own {
-            let _ = self.session.clone().close().await;
-        } else {
-            let _ = self.client.send(self.claim.release(self.session.id())).await;
-        }
-    }
-}
-
-impl Drop for Ticket {
-    fn drop(&mut self) {
-        // A session of our own is closed by its own drop, which gives up the place as well.
-        if self.settled || self.own {
-            return;
-        }
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let (client, call) = (self.client.clone(), self.claim.release(self.session.id()));
-            runtime.spawn(async move { client.send(call).await });
-        }
     }
 }
 
@@ -329,7 +298,8 @@ impl Locks {
         self.client.ask(Call::change(Method::PUT, lock_path(name)).json(config)?).await
     }
 
-    /// Several locks at once: all or none, in one entry, for a session that is kept alive by its owner.
+    /// Several locks at once: all or none, in one entry, for a session that is kept alive by its owner. Dropping the
+    /// future gives them up.
     pub async fn acquire_all(
         &self,
         session: SessionId,
@@ -338,7 +308,17 @@ impl Locks {
     ) -> Result<AcquiredMany, Error> {
         let call =
             Call::change(Method::POST, "/v1/locks").query("session", session.to_string()).waiting(wait);
-        self.client.ask(call.json(locks)?).await
+        let call = call.json(locks)?;
+        let releases =
+            locks.items.iter().map(|lock| Claim::on(&LOCKS, &*lock.name).release(session)).collect();
+        let mut ticket =
+            Ticket::new(&self.client, Name::draw(&self.client), releases, Tried::For(PATIENCE)).await;
+        let result = ticket.send(call).await.and_then(|answer| answer.json());
+        match &result {
+            Ok(_) => ticket.forget(),
+            Err(error) => ticket.withdraw(error).await,
+        }
+        result
     }
 
     /// Follow one lock.

@@ -203,9 +203,8 @@ impl IntoFuture for Receive<Queue> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let Self { source: queue, terms } = self;
-            let enough = |received: &Received| !received.items.is_empty();
-            let (received, sent) = queue.inbox().receive(&terms, Vec::new(), enough).await?;
-            let job = |item| Job::new(queue.clone(), item, terms.visibility, sent);
+            let (received, since) = queue.inbox().receive(&terms, Vec::new(), |_: &Received| {}).await?;
+            let job = |item| Job::new(queue.clone(), item, terms.visibility, since);
             Ok(received.items.into_iter().map(job).collect())
         })
     }

@@ -4,94 +4,27 @@
 //! long) is registered again as soon as a node answers. It ends for good only where somebody wants that: it is
 //! deregistered or drained, or somebody else registers the same id, who is then our successor.
 
+mod instance;
+
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant as Moment};
+use std::time::Duration;
 
 use coracle_api::{Code, InstanceRenewed, Liveness, Ratio, Registration as Said, Span, Status};
 use futures::Stream;
 use reqwest::Method;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
-use tokio::task::AbortHandle;
+use tokio::task::JoinHandle;
 
 use crate::backoff::Backoff;
 use crate::call::Call;
+use crate::clock::{self, Moment, TICK};
+use crate::errand::{Errand, LINGER, Tried, send_or_undo, wait_for_earlier};
 use crate::service::instance_path;
-use crate::transport::Failure;
+use crate::transport::{Answer, Failure};
 use crate::{Coracle, Error};
 
-/// Time to live of an instance that asks for none.
-const TTL: Duration = Duration::from_secs(15);
-
-/// What to register: an address, and what callers may want to know.
-#[derive(Debug, Clone)]
-#[must_use = "an instance is registered by Service::register"]
-pub struct Instance {
-    id: Option<String>,
-    ttl: Duration,
-    said: Said,
-}
-
-impl Instance {
-    pub fn new(address: impl Into<String>, port: u16) -> Self {
-        let said = Said { address: address.into(), port: Some(port), ..Said::default() };
-        Self { id: None, ttl: TTL, said }
-    }
-
-    /// As the API takes it.
-    pub fn from_registration(said: Said) -> Self {
-        Self { id: None, ttl: TTL, said }
-    }
-
-    /// Its name, unique in the service; a random one if not given.
-    pub fn id(mut self, id: impl Into<String>) -> Self {
-        self.id = Some(id.into());
-        self
-    }
-
-    /// How long it outlives its last renewal; 15 s if not given.
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = ttl;
-        self
-    }
-
-    pub fn zone(mut self, zone: impl Into<String>) -> Self {
-        self.said.zone = Some(zone.into());
-        self
-    }
-
-    pub fn version(mut self, version: impl Into<String>) -> Self {
-        self.said.version = Some(version.into());
-        self
-    }
-
-    /// Its share of the traffic, 0 to 1000; 100 if not given.
-    pub fn weight(mut self, weight: u16) -> Self {
-        self.said.weight = Some(weight);
-        self
-    }
-
-    pub fn tag(mut self, tag: impl Into<String>) -> Self {
-        self.said.tags.push(tag.into());
-        self
-    }
-
-    pub fn meta(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.said.meta.insert(name.into(), value.into());
-        self
-    }
-
-    /// Another port, by name.
-    pub fn port(mut self, name: impl Into<String>, port: u16) -> Self {
-        self.said.ports.insert(name.into(), port);
-        self
-    }
-
-    /// How it does to begin with; `passing` if not given.
-    pub fn status(mut self, status: Status) -> Self {
-        self.said.status = Some(status);
-        self
-    }
-}
+pub use instance::Instance;
 
 /// How a registration stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,8 +53,9 @@ pub enum RegistrationEnd {
 #[derive(Debug)]
 pub struct Registration {
     shared: Arc<Shared>,
-    keeper: AbortHandle,
-    done: bool,
+    keeper: JoinHandle<()>,
+    /// Where the keeper runs.
+    runtime: Handle,
 }
 
 #[derive(Debug)]
@@ -171,9 +105,9 @@ impl Register {
             state: watch::Sender::new(RegistrationState::Registered),
             generation: Mutex::new(0),
         });
-        let sent = shared.register().await?;
-        let keeper = tokio::spawn(keep(Arc::clone(&shared), sent)).abort_handle();
-        Ok(Registration { shared, keeper, done: false })
+        let due = shared.register().await?;
+        let keeper = tokio::spawn(keep(Arc::clone(&shared), due));
+        Ok(Registration { shared, keeper, runtime: Handle::current() })
     }
 }
 
@@ -242,30 +176,29 @@ impl Registration {
     /// # Errors
     /// See [`Error`]. One that is gone already is no error.
     pub async fn deregister(mut self) -> Result<(), Error> {
-        self.done = true;
         self.keeper.abort();
-        let call = self.shared.deregister_call();
-        self.shared.end(RegistrationEnd::Deregistered);
-        match self.shared.client.send(call).await {
-            Ok(_) => Ok(()),
+        // The keeper may be registering again just now. Once it has stopped, that is either known here or being undone.
+        let _ = (&mut self.keeper).await;
+        wait_for_earlier(&self.shared.client, &Call::get(self.shared.path())).await;
+        match self.end().run().await {
             Err(error) if is_gone(error.code()) => Ok(()),
-            Err(error) => Err(error),
+            removed => removed,
         }
+    }
+
+    /// End it here; the errand ends it in the cluster.
+    fn end(&self) -> Errand {
+        self.keeper.abort();
+        self.shared.end(RegistrationEnd::Deregistered);
+        self.shared.removal(self.generation()).on(&self.runtime)
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.keeper.abort();
-        let over = matches!(self.state(), RegistrationState::Ended(_));
-        if !self.done
-            && !over
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            let (client, call) = (self.shared.client.clone(), self.shared.deregister_call());
-            runtime.spawn(async move { client.send(call).await });
+        if !matches!(self.state(), RegistrationState::Ended(_)) {
+            drop(self.end());
         }
-        self.shared.end(RegistrationEnd::Deregistered);
     }
 }
 
@@ -274,21 +207,28 @@ impl Shared {
         instance_path(&self.service, &self.id)
     }
 
-    /// Register it; when that was sent.
-    async fn register(&self) -> Result<Moment, Error> {
+    /// Register it; when the first renewal is due.
+    async fn register(self: &Arc<Self>) -> Result<Moment, Error> {
         let said = lock(&self.said).clone();
         let call = Call::change(Method::PUT, self.path()).json(&said)?;
-        let answer = self.client.send(call.query("ttl", Span::from(self.ttl).to_string())).await?;
+        let call = call.query("ttl", Span::from(self.ttl).to_string());
+        // One that was given up must not come later and replace this one.
+        wait_for_earlier(&self.client, &call).await;
+        let shared = Arc::clone(self);
+        let remove = move |answer: &Answer| {
+            Some(shared.removal(answer.json::<coracle_api::Instance>().ok()?.generation))
+        };
+        let answer = send_or_undo(&self.client, call, LINGER, remove).await?;
         let instance: coracle_api::Instance = answer.json()?;
         debug_assert_eq!(instance.liveness, Liveness::Ttl);
         *lock(&self.generation) = instance.generation;
         self.become_state(RegistrationState::Registered);
-        Ok(answer.sent)
+        Ok(answer.took_effect().map_or(answer.sent, |since| since + self.ttl / 3))
     }
 
-    fn deregister_call(&self) -> Call {
-        let generation = *lock(&self.generation);
-        Call::change(Method::DELETE, self.path()).query("generation", generation.to_string())
+    fn removal(&self, generation: u64) -> Errand {
+        let call = Call::change(Method::DELETE, self.path()).query("generation", generation.to_string());
+        Errand::new(&self.client, call, Tried::For(self.ttl))
     }
 
     fn renew_call(&self, news: News) -> Call {
@@ -325,19 +265,17 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 /// Renew every third of the ttl, register again what is lost, until it is over for good.
-async fn keep(shared: Arc<Shared>, registered: Moment) {
+async fn keep(shared: Arc<Shared>, mut due: Moment) {
     let third = shared.ttl / 3;
-    let mut due = registered + third;
     let mut backoff = Backoff::default();
     loop {
-        tokio::select! {
-            () = tokio::time::sleep_until(due.into()) => {}
-            () = shared.told.notified() => {}
-        }
+        clock::before(due, shared.told.notified()).await;
         let news = *lock(&shared.news);
         let timeout = shared.client.transport.attempt_timeout.min(third);
         let sent = Moment::now();
-        match renew(&shared, news, timeout).await {
+        // The attempt ends by its own timer, unless the machine sleeps meanwhile.
+        let renewal = clock::before(sent + timeout + TICK, renew(&shared, news, timeout)).await;
+        match renewal.unwrap_or(Err(Renewal::Failed)) {
             Ok(renewed) => {
                 backoff.reset();
                 due = sent + third;
@@ -355,9 +293,9 @@ async fn keep(shared: Arc<Shared>, registered: Moment) {
             }
             Err(Renewal::Ended(end)) => return shared.end(end),
             Err(Renewal::Gone) => {
-                if let Ok(sent) = shared.register().await {
+                if let Ok(first) = shared.register().await {
                     backoff.reset();
-                    due = sent + third;
+                    due = first;
                 } else {
                     shared.become_state(RegistrationState::Suspended);
                     due = Moment::now() + backoff.next();

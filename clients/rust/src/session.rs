@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use coracle_api::{
-    OnExpire, Page, Progress, Session as SessionView, SessionClosed, SessionCreate, SessionCreated,
+    Code, OnExpire, Page, Progress, Session as SessionView, SessionClosed, SessionCreate, SessionCreated,
     SessionId, SessionRenew, SessionRenewed, Span,
 };
 use reqwest::Method;
 
 use crate::call::Call;
 use crate::client::Meta;
+use crate::errand::{Errand, LINGER, Tried, send_or_undo};
 use crate::keeper::close_call;
+use crate::transport::Answer;
 use crate::{Coracle, Error, Session, WatchBuilder};
 
 /// A session to be opened.
@@ -66,12 +68,27 @@ impl OpenSession {
     /// # Errors
     /// See [`Error`].
     pub async fn open(self) -> Result<Session, Error> {
-        let call = Call::change(Method::POST, "/v1/sessions").json(&self.create)?;
-        let answer = self.client.send(call).await?;
+        let answer = match open(&self.client, &self.create).await {
+            // The first answer was lost, and the session ran out before the retry. Nothing hung on it.
+            Err(error) if error.code() == Some(Code::SessionExpired) => {
+                open(&self.client, &self.create).await
+            }
+            answer => answer,
+        }?;
         let created: SessionCreated = answer.json()?;
         let (ttl, valid_for) = (created.ttl.as_duration(), created.valid_for.as_duration());
         Ok(Session::keep(self.client, created.id, ttl, valid_for, answer.sent))
     }
+}
+
+/// Have a session made; it is closed again if the caller goes before the answer.
+async fn open(client: &Coracle, create: &SessionCreate) -> Result<Answer, Error> {
+    let closer = client.clone();
+    let close = move |answer: &Answer| {
+        let SessionCreated { id, ttl, .. } = answer.json().ok()?;
+        Some(Errand::new(&closer, close_call(id), Tried::For(ttl.as_duration())))
+    };
+    send_or_undo(client, Call::change(Method::POST, "/v1/sessions").json(create)?, LINGER, close).await
 }
 
 /// Calls about sessions of anybody. All of them: see [`Error`] for what can go wrong.
@@ -113,7 +130,7 @@ impl Sessions {
 
     /// Create a session that nobody renews until somebody does.
     pub async fn create(&self, create: &SessionCreate) -> Result<SessionCreated, Error> {
-        self.client.ask(Call::change(Method::POST, "/v1/sessions").json(create)?).await
+        open(&self.client, create).await?.json()
     }
 
     /// Take over a living session and keep it renewed.

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::Error;
 use crate::backoff::Backoff;
 use crate::call::Call;
+use crate::clock::Moment;
 
 /// Connections to all nodes; shared by all clones of a client.
 #[derive(Debug)]
@@ -39,7 +40,7 @@ pub(crate) struct Answer {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
     /// When the attempt that got this answer was sent. Validity is counted from here.
-    pub(crate) sent: Instant,
+    pub(crate) sent: Moment,
 }
 
 /// One failed attempt.
@@ -59,6 +60,14 @@ impl Answer {
             let start: String = String::from_utf8_lossy(&self.body).chars().take(200).collect();
             Error::Protocol(format!("{error} status={} body={start:?}", self.status))
         })
+    }
+
+    /// The earliest moment at which the call can have taken effect: when it was sent, plus how long the server says that it
+    /// waited. `None` for a repeated answer, whose effect is older than this attempt.
+    pub(crate) fn took_effect(&self) -> Option<Moment> {
+        let waited = self.text("coracle-waited").and_then(|waited| waited.parse().ok());
+        let since = self.sent + waited.map_or(Duration::ZERO, coracle_api::Span::as_duration);
+        (self.text("idempotency-replayed") != Some("true")).then(|| since.min(Moment::now()))
     }
 
     /// A header that is a number; quotes around it are ignored.
@@ -233,7 +242,7 @@ impl Transport {
         timeout: Duration,
     ) -> Result<Result<Answer, Failure>, Error> {
         let request = self.request(endpoint, call)?;
-        let sent = Instant::now();
+        let sent = Moment::now();
         let exchange = async {
             let response = request.send().await.map_err(|error| broken(&error))?;
             receive(response).await

@@ -1,13 +1,15 @@
 //! A delivery that is being worked on: it stays ours as long as it is renewed.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use coracle_api::queue::Message;
-use coracle_api::{Code, Instant as Moment, Span};
+use coracle_api::queue::{Message, Received};
+use coracle_api::{Code, Span};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::Queue;
+use crate::clock::{self, Moment};
+use crate::inbox::Batch;
 use crate::{Error, LossReason, Nack};
 
 /// Visibility where neither the receiver nor the message says one.
@@ -24,13 +26,12 @@ pub struct Job {
 }
 
 impl Job {
-    pub(super) fn new(queue: Queue, message: Message, asked: Option<Duration>, sent: Instant) -> Self {
+    pub(super) fn new(queue: Queue, message: Message, asked: Option<Duration>, since: Moment) -> Self {
         let (tell, lost) = watch::channel(None);
         // With a session it lives with that, and nobody has to renew it here.
-        let keeper = match (&message.receipt, message.until) {
-            (Some(receipt), Some(until)) => {
-                let visibility = asked.unwrap_or_else(|| span(message.since, until));
-                let keeping = keep(queue.clone(), receipt.clone(), asked, visibility, sent);
+        let keeper = match (&message.receipt, visibility(&message, asked)) {
+            (Some(receipt), Some(visibility)) => {
+                let keeping = keep(queue.clone(), receipt.clone(), asked, visibility, since);
                 let task = tokio::spawn(async move { tell.send_replace(Some(keeping.await)) });
                 Some(task.abort_handle())
             }
@@ -93,11 +94,29 @@ impl Drop for Job {
     }
 }
 
-/// From a delivery until the message is visible again, as the message says.
-fn span(since: Option<Moment>, until: Moment) -> Duration {
-    let Some(since) = since else { return VISIBILITY };
-    let ms = until.unix_ms().saturating_sub(since.unix_ms());
-    if ms == 0 { VISIBILITY } else { Duration::from_millis(ms) }
+impl Batch for Received {
+    fn has_news(&self) -> bool {
+        !self.items.is_empty()
+    }
+
+    fn receipts(&self) -> Vec<String> {
+        self.items.iter().filter_map(|message| message.receipt.clone()).collect()
+    }
+
+    fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        self.items.retain(|message| message.receipt.as_deref().is_none_or(&keep));
+    }
+
+    fn visibility(&self, asked: Option<Duration>) -> Option<Duration> {
+        visibility(self.items.first()?, asked)
+    }
+}
+
+/// From a delivery until the message is visible again; `None` if only a session decides that.
+fn visibility(message: &Message, asked: Option<Duration>) -> Option<Duration> {
+    let until = message.until?.unix_ms();
+    let told = message.since.map(|since| until.saturating_sub(since.unix_ms())).filter(|ms| *ms > 0);
+    Some(asked.or(told.map(Duration::from_millis)).unwrap_or(VISIBILITY))
 }
 
 /// Renew at every third of the visibility, until it cannot be ours any more; why.
@@ -105,24 +124,22 @@ async fn keep(
     queue: Queue,
     receipt: String,
     asked: Option<Duration>,
-    visibility: Duration,
-    sent: Instant,
+    mut visibility: Duration,
+    since: Moment,
 ) -> LossReason {
-    let mut until = sent + visibility;
-    let mut pause = visibility / 3;
+    let (mut due, mut until) = (since + visibility / 3, since + visibility);
     loop {
-        tokio::time::sleep(pause).await;
-        let asked_at = Instant::now();
-        let left = until.saturating_duration_since(asked_at);
-        match tokio::time::timeout(left, queue.renew(vec![receipt.clone()], asked)).await {
-            Ok(Ok(settled)) if settled.items.first().is_some_and(|item| item.ok) => {
-                until = asked_at + settled.visibility.map_or(visibility, Span::as_duration);
-                pause = visibility / 3;
+        clock::sleep_until(due.min(until)).await;
+        let asked_at = Moment::now();
+        match clock::before(until, queue.renew(vec![receipt.clone()], asked)).await {
+            Some(Ok(settled)) if settled.items.first().is_some_and(|item| item.ok) => {
+                visibility = settled.visibility.map_or(visibility, Span::as_duration);
+                (due, until) = (asked_at + visibility / 3, asked_at + visibility);
             }
-            Ok(Ok(_)) => return LossReason::Expired,
-            Ok(Err(error)) if error.code() == Some(Code::ReceiptStale) => return LossReason::Expired,
-            Ok(Err(_)) | Err(_) if Instant::now() >= until => return LossReason::OutOfTime,
-            Ok(Err(_)) | Err(_) => pause = visibility / 12,
+            Some(Ok(_)) => return LossReason::Expired,
+            Some(Err(error)) if error.code() == Some(Code::ReceiptStale) => return LossReason::Expired,
+            Some(Err(_)) => due = Moment::now() + visibility / 12,
+            None => return LossReason::OutOfTime,
         }
     }
 }

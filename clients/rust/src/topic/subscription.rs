@@ -9,11 +9,12 @@ use coracle_api::{
     TopicReceived,
 };
 use reqwest::Method;
+use tokio::sync::watch;
 
 use super::Topic;
 use crate::call::Call;
 use crate::escape::escape;
-use crate::inbox::{Inbox, Receive};
+use crate::inbox::{Batch, Inbox, Receive};
 use crate::kv::Pending;
 use crate::{Error, Nack};
 
@@ -92,13 +93,26 @@ impl Receive<Subscription> {
     /// One delivery after the other, without end; the wait is not counted.
     #[must_use]
     pub fn consume(self) -> Consume {
-        Consume { receive: self.wait(Duration::MAX), ready: VecDeque::new(), acks: Vec::new(), gap: None }
+        Consume {
+            receive: self.wait(Duration::MAX),
+            ready: VecDeque::new(),
+            acks: Vec::new(),
+            gap: watch::Sender::new(None),
+        }
+    }
+}
+
+impl Batch for TopicReceived {
+    fn has_news(&self) -> bool {
+        !self.items.is_empty() || self.gap.is_some()
     }
 
-    async fn run(&self, acks: Vec<String>) -> Result<TopicReceived, Error> {
-        let enough = |received: &TopicReceived| !received.items.is_empty() || received.gap.is_some();
-        let (received, _) = self.source.inbox().receive(&self.terms, acks, enough).await?;
-        Ok(received)
+    fn receipts(&self) -> Vec<String> {
+        self.items.iter().map(|delivery| delivery.receipt.clone()).collect()
+    }
+
+    fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        self.items.retain(|delivery| keep(&delivery.receipt));
     }
 }
 
@@ -107,24 +121,31 @@ impl IntoFuture for Receive<Subscription> {
     type IntoFuture = Pending<TopicReceived>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.run(Vec::new()).await })
+        Box::pin(async move { Ok(self.source.inbox().receive(&self.terms, Vec::new(), |_| {}).await?.0) })
     }
 }
 
 /// Deliveries one by one. What is acknowledged here goes with the next receive: one entry a batch.
+///
+/// Dropping it acknowledges what is done and gives back what was not handed out, in the background.
 #[derive(Debug)]
 pub struct Consume {
     receive: Receive<Subscription>,
     ready: VecDeque<TopicDelivery>,
     acks: Vec<String>,
-    gap: Option<Gap>,
+    /// Shared with a receive whose caller has gone: the server tells a gap only once.
+    gap: watch::Sender<Option<Gap>>,
 }
 
 /// Receipts that fit into a query beside the other parameters.
 const ACKS: usize = 50;
 
+/// Receipts that one call settles.
+const RECEIPTS: usize = 100;
+
 impl Consume {
-    /// The next delivery. A loss on the way is told by [`Consume::gap`].
+    /// The next delivery. A loss on the way is told by [`Consume::gap`]. The future may be dropped, as in a
+    /// `select!`: what is done stays done.
     ///
     /// # Errors
     /// See [`Error`].
@@ -133,18 +154,23 @@ impl Consume {
             if let Some(delivery) = self.ready.pop_front() {
                 return Ok(Delivery { subscription: self.receive.source.clone(), delivery });
             }
-            while self.acks.len() > ACKS {
-                let rest = self.acks.split_off(ACKS);
-                self.settle(rest).await?;
+            if self.acks.len() > ACKS {
+                self.flush().await?;
             }
+            let mut terms = self.receive.terms.clone();
             // Whoever waits long for the next message has acknowledged the last one before.
-            let acks = std::mem::take(&mut self.acks);
-            let received = if acks.is_empty() {
-                self.receive.run(acks).await?
-            } else {
-                self.receive.clone().wait(Duration::ZERO).run(acks).await?
-            };
-            self.gap = received.gap.or(self.gap);
+            if !self.acks.is_empty() {
+                terms.wait = Duration::ZERO;
+            }
+            let gap = self.gap.clone();
+            let note_gap =
+                move |received: &TopicReceived| gap.send_modify(|gap| *gap = received.gap.or(*gap));
+            let result =
+                self.receive.source.inbox().receive(&terms, self.acks.clone(), note_gap.clone()).await;
+            // A refused receive has acknowledged nothing.
+            let (received, _) = result?;
+            self.acks.clear();
+            note_gap(&received);
             self.ready.extend(received.items);
         }
     }
@@ -159,13 +185,17 @@ impl Consume {
     /// # Errors
     /// See [`Error`].
     pub async fn flush(&mut self) -> Result<(), Error> {
-        let acks = std::mem::take(&mut self.acks);
-        if acks.is_empty() { Ok(()) } else { self.settle(acks).await }
+        while let Some(some) = self.acks.chunks(RECEIPTS).next() {
+            let count = some.len();
+            self.settle(some.to_vec()).await?;
+            self.acks.drain(..count);
+        }
+        Ok(())
     }
 
     /// Messages that retention took before they were received, since this was asked last.
     pub fn gap(&mut self) -> Option<Gap> {
-        self.gap.take()
+        self.gap.send_replace(None)
     }
 
     /// A receipt that came too late is no error of the others: its message comes again.
@@ -174,6 +204,16 @@ impl Consume {
             Err(error) if error.code() == Some(coracle_api::Code::ReceiptStale) => Ok(()),
             settled => settled.map(drop),
         }
+    }
+}
+
+impl Drop for Consume {
+    fn drop(&mut self) {
+        let inbox = self.receive.source.inbox();
+        for done in self.acks.chunks(RECEIPTS) {
+            drop(inbox.ack_later(done.to_vec()));
+        }
+        drop(inbox.give_back(self.ready.drain(..).map(|delivery| delivery.receipt).collect()));
     }
 }
 

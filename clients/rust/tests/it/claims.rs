@@ -118,7 +118,7 @@ async fn a_candidate_says_the_same_at_every_node_and_gives_its_session_back_the_
     term.release().await.unwrap();
     assert_eq!(
         of(&server, "/resign").pop().unwrap().target,
-        format!("/v1/elections/cron/resign?session={ID}")
+        format!("/v1/elections/cron/resign?session={ID}&token=811")
     );
 }
 

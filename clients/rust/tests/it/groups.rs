@@ -6,7 +6,7 @@ use std::time::Duration;
 use coracle_client::api::Code;
 use coracle_client::{Coracle, Membership};
 
-use crate::fake::{Fake, Reply, Request};
+use crate::fake::{Fake, Reply, Request, until};
 
 /// Nothing here takes longer.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -81,14 +81,6 @@ fn puts(server: &Fake) -> Vec<(String, String)> {
 
 fn at(session: u64, more: &str) -> String {
     format!("/v1/groups/crew/members/w%2F1?session={}{more}", id(session))
-}
-
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = std::time::Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(std::time::Instant::now() < end, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 #[tokio::test]

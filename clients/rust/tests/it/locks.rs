@@ -60,6 +60,7 @@ async fn a_lock_with_its_own_session() {
         [
             "POST /v1/sessions".to_owned(),
             format!("POST /v1/locks/a%2Fb/acquire?session={ID}&wait=0s&owner=ci%207"),
+            format!("POST /v1/locks/a%2Fb/release?session={ID}&token=811"),
             format!("DELETE /v1/sessions/{ID}"),
         ]
     );
@@ -74,8 +75,11 @@ async fn a_lock_with_a_session_of_the_caller() {
     lock.release().await.unwrap();
     drop(client.lock("x").session(&session).acquire().await.unwrap());
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let releases =
-        server.lines().iter().filter(|l| **l == format!("POST /v1/locks/x/release?session={ID}")).count();
+    let releases = server
+        .lines()
+        .iter()
+        .filter(|l| **l == format!("POST /v1/locks/x/release?session={ID}&token=811"))
+        .count();
     assert_eq!(releases, 2, "one by release(), one by drop");
     assert!(server.lines()[1].ends_with("&mode=shared"));
 }

@@ -3,6 +3,7 @@
 mod calls;
 mod claims;
 mod document;
+mod dropped;
 mod fake;
 mod groups;
 mod locks;

@@ -180,3 +180,16 @@ async fn dropping_the_last_handle_closes() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
+
+#[tokio::test]
+async fn a_reader_misses_no_loss_and_only_the_latest_are_remembered() {
+    let lost = |n| format!(r#"{{"family":"kv","name":"k","reason":"deleted","revision":{n}}}"#);
+    let mut lost = (0..1500).map(lost).collect::<Vec<_>>().join(",");
+    let renew =
+        move || Reply::json(200, format!(r#"{{"valid_for":"1m","lost":[{}]}}"#, std::mem::take(&mut lost)));
+    let server = Fake::start(sessions(renew)).await;
+    let session =
+        Coracle::builder().endpoints([&server.url]).build().unwrap().session().open().await.unwrap();
+    assert_eq!(session.losses().take(1500).count().await, 1500);
+    assert_eq!(Box::pin(session.losses()).next().await.unwrap().revision, 1500 - 1024);
+}

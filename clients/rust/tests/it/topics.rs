@@ -6,7 +6,7 @@ use coracle_client::api::Code;
 use coracle_client::{Consume, Coracle, MessageUpdate, Messages};
 use futures::StreamExt;
 
-use crate::fake::{Fake, Reply, Request, Then};
+use crate::fake::{Fake, Reply, Request, Then, until};
 
 fn client(url: &str) -> Coracle {
     let builder = Coracle::builder().endpoints([url]).deadline(Duration::from_millis(800));
@@ -152,4 +152,21 @@ async fn a_consumer_that_is_not_the_one_is_told_so() {
     let error = consume(&server, 1).next().await.unwrap_err();
     assert_eq!(error.code(), Some(Code::SubscriptionBusy));
     assert_eq!(server.lines().len(), 1, "no is an answer");
+}
+
+#[tokio::test]
+async fn what_is_done_outlasts_a_dropped_call_and_a_dropped_consumer() {
+    let server = Fake::start(
+        |request| if request.target.contains("acks=") { Reply::Hang } else { received(&[1], "") },
+    )
+    .await;
+    let mut consume = consume(&server, 1);
+    let first = consume.next().await.unwrap();
+    consume.done(first);
+    assert!(futures::FutureExt::now_or_never(consume.next()).is_none());
+    drop(consume);
+    let acked = || {
+        server.seen().iter().any(|it| it.target.ends_with("/ack") && it.body == br#"{"receipts":["r1:1"]}"#)
+    };
+    until("it is acknowledged", acked).await;
 }

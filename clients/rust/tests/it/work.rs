@@ -5,7 +5,7 @@ use std::time::Duration;
 use coracle_client::api::Code;
 use coracle_client::{Coracle, Job, LossReason, Nack};
 
-use crate::fake::{Fake, Reply, Request, nobody};
+use crate::fake::{Fake, Reply, Request, nobody, until};
 
 /// Nothing here takes longer.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -61,14 +61,6 @@ async fn one_job(client: &Coracle) -> Job {
 
 fn keys(server: &Fake) -> Vec<String> {
     server.seen().iter().map(|request| request.header("idempotency-key").unwrap().to_owned()).collect()
-}
-
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = std::time::Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(std::time::Instant::now() < end, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 #[tokio::test]
@@ -159,5 +151,33 @@ async fn a_delivery_of_a_session_lives_with_that() {
     tokio::select! {
         reason = jobs[0].lost() => panic!("{reason}"),
         () = tokio::time::sleep(Duration::from_millis(50)) => {}
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_answer_is_renewed_before_it_is_believed() {
+    for (ok, jobs) in [(true, 1), (false, 0)] {
+        let repeated = received(THREE_SECONDS).header("idempotency-replayed", "true");
+        let server = Fake::start(queue(vec![repeated], move || settled(ok))).await;
+        assert_eq!(client(&[&server.url]).queue("mail").receive().await.unwrap().len(), jobs);
+        assert_eq!(server.lines()[1], "POST /v1/queues/mail/renew?visibility=3s");
+    }
+}
+
+#[tokio::test]
+async fn a_late_delivery_is_renewed_first_unless_the_server_tells_how_long_it_waited() {
+    for (answer, requests) in
+        [(received(THREE_SECONDS).header("coracle-waited", "19s"), 1), (received(THREE_SECONDS), 2)]
+    {
+        let mut script = queue(vec![answer], || settled(true));
+        let server = Fake::start(move |request| {
+            if request.target.contains("/receive") {
+                std::thread::sleep(Duration::from_secs(1));
+            }
+            script(request)
+        })
+        .await;
+        let jobs = client(&[&server.url]).queue("mail").receive().wait(PATIENCE).await.unwrap();
+        assert_eq!((jobs.len(), server.lines().len()), (1, requests));
     }
 }

@@ -1,0 +1,116 @@
+//! The clock by which validity is counted: it runs on while the machine sleeps, as the cluster's does.
+//!
+//! `std::time::Instant` and the timers of tokio stand still during a suspend on Linux and macOS. They will do for
+//! patience, but not for how long something is ours.
+
+use std::ops::Add;
+use std::time::Duration;
+
+/// Longest time between two looks at the clock, and so between a wake-up and what is overdue by then.
+pub(crate) const TICK: Duration = Duration::from_millis(200);
+
+/// A reading of the clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Moment(Duration);
+
+impl Moment {
+    pub fn now() -> Self {
+        let now = Self(read());
+        #[cfg(test)]
+        let now = now + SLEPT.get();
+        now
+    }
+
+    /// Time until then; zero once it has come.
+    pub fn left(self) -> Duration {
+        self.0.saturating_sub(Self::now().0)
+    }
+
+    pub fn has_come(self) -> bool {
+        self.left().is_zero()
+    }
+}
+
+impl Add<Duration> for Moment {
+    type Output = Self;
+
+    fn add(self, time: Duration) -> Self {
+        Self(self.0.saturating_add(time))
+    }
+}
+
+pub(crate) async fn sleep_until(end: Moment) {
+    while !end.has_come() {
+        tokio::time::sleep(end.left().min(TICK)).await;
+    }
+}
+
+/// The result of `work`, if it is there before `end`.
+pub(crate) async fn before<T>(end: Moment, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        () = sleep_until(end) => None,
+        done = work => (!end.has_come()).then_some(done),
+    }
+}
+
+#[cfg(unix)]
+fn read() -> Duration {
+    use rustix::time::{ClockId, clock_gettime};
+    #[cfg(any(target_os = "linux", target_os = "android", target_os = "openbsd"))]
+    const CLOCK: ClockId = ClockId::Boottime;
+    // On macOS this one counts sleep; `Instant` reads CLOCK_UPTIME_RAW there, which does not.
+    #[cfg(not(any(target_os = "linux", target_os = "android", target_os = "openbsd")))]
+    const CLOCK: ClockId = ClockId::Monotonic;
+    Duration::try_from(clock_gettime(CLOCK)).expect("the time since boot is not negative")
+}
+
+/// On Windows `Instant` reads the performance counter, which counts standby and hibernation.
+#[cfg(not(unix))]
+fn read() -> Duration {
+    static START: std::sync::LazyLock<std::time::Instant> = std::sync::LazyLock::new(std::time::Instant::now);
+    START.elapsed()
+}
+
+#[cfg(test)]
+thread_local! {
+    /// A suspend, for the test on this thread: this clock is so far ahead of the timers.
+    static SLEPT: std::cell::Cell<Duration> = const { std::cell::Cell::new(Duration::ZERO) };
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt;
+
+    use super::*;
+    use crate::{Coracle, LossReason, Session, SessionState};
+
+    const HOUR: Duration = Duration::from_hours(1);
+
+    /// What is waited for while the machine sleeps until it has slept so long.
+    async fn across_sleep<T>(slept: Duration, waited_for: impl Future<Output = T>) -> T {
+        let sleep = async {
+            tokio::task::yield_now().await;
+            SLEPT.set(slept);
+        };
+        let waiting = tokio::time::timeout(Duration::from_secs(30), waited_for);
+        tokio::join!(waiting, sleep).0.expect("it does not wait for the timers")
+    }
+
+    #[tokio::test]
+    async fn sleep_counts_against_a_session() {
+        // Such a client sends nothing, so each renewal fails.
+        let client = Coracle::builder().endpoints(["127.0.0.1:1"]).show_only(true).build().unwrap();
+        let session = Session::keep(client, "7587d8aa00000001".parse().unwrap(), HOUR, HOUR, Moment::now());
+        let mut states = Box::pin(session.states().skip(1));
+        assert_eq!(across_sleep(HOUR / 2, states.next()).await, Some(SessionState::Suspended));
+        assert!(session.valid_for() <= HOUR / 2);
+        assert_eq!(across_sleep(HOUR, session.lost()).await, LossReason::OutOfTime);
+    }
+
+    #[tokio::test]
+    async fn sleep_ends_the_wait_for_an_answer() {
+        let answer = before(Moment::now() + HOUR, std::future::pending::<()>());
+        assert_eq!(across_sleep(HOUR, answer).await, None);
+    }
+}

@@ -1,0 +1,117 @@
+//! Calls that are given up half-way: what they may have done is undone, and nothing else.
+
+use std::time::Duration;
+
+use coracle_client::api::Code;
+use coracle_client::{Coracle, Instance};
+use futures::FutureExt;
+
+use crate::fake::{Fake, Reply, Request, until};
+use crate::sessions::ID;
+
+const NAME: &str = "coracle-claim";
+
+/// A server that grants everything and records names, unless `script` has another answer.
+async fn start(mut script: impl FnMut(&Request) -> Option<Reply> + Send + 'static) -> (Fake, Coracle) {
+    let server = Fake::start(move |request| {
+        script(request).unwrap_or_else(|| match request.header(NAME) {
+            Some(name) => granted(request).header(NAME, name),
+            None => granted(request),
+        })
+    })
+    .await;
+    let client = Coracle::builder().endpoints([&server.url]).build().unwrap();
+    (server, client)
+}
+
+fn granted(request: &Request) -> Reply {
+    let session = format!(r#"{{"id":"{ID}","ttl":"10m","valid_for":"10m","revision":1}}"#);
+    let body = match request.target.split('/').nth(2) {
+        Some("sessions") => &session,
+        Some("services") => {
+            r#"{"id":"a","generation":7,"address":"h","weight":100,"status":"passing","liveness":"ttl","registered":"2026-11-22T05:40:11Z"}"#
+        }
+        Some("queues") => {
+            r#"{"items":[{"id":"7-0","receipt":"r","value":"x","content_type":"text/plain","deliveries":1,"sent":"2026-11-22T05:40:11Z"}],"revision":9}"#
+        }
+        _ => r#"{"token":811}"#,
+    };
+    Reply::json(200, body)
+}
+
+/// The first request whose line has this in it, once there is one.
+async fn request(server: &Fake, part: &str) -> Request {
+    let find = || server.seen().into_iter().find(|request| request.line().contains(part));
+    until(part, || find().is_some()).await;
+    find().unwrap()
+}
+
+/// Drop a call when its request has arrived; the name of its claim.
+async fn give_up(server: &Fake, part: &str, call: impl Future) -> String {
+    tokio::select! {
+        _ = call => panic!("it is not answered"),
+        asked = request(server, part) => asked.header(NAME).unwrap().to_owned(),
+    }
+}
+
+#[tokio::test]
+async fn a_claim_is_given_up_by_its_name() {
+    let (server, client) = start(|request| request.target.contains("wait=").then_some(Reply::Hang)).await;
+    let (session, wait) = (client.session().open().await.unwrap(), Duration::from_mins(1));
+    let one = give_up(&server, "/acquire", client.lock("x").session(&session).acquire()).await;
+    let entry = give_up(&server, "/enter", client.barrier("b").enter("w").wait(wait).wait_for_all()).await;
+    let locks = serde_json::from_str(r#"{"items":[{"name":"y"},{"name":"z"}]}"#).unwrap();
+    let both = give_up(&server, "/locks?", client.locks().acquire_all(session.id(), &locks, wait)).await;
+    assert_ne!(one, both);
+    for (ending, name) in
+        [("x/release", &one), ("b/leave", &entry), ("y/release", &both), ("z/release", &both)]
+    {
+        assert_eq!(request(&server, ending).await.header(NAME), Some(name.as_str()));
+    }
+}
+
+#[tokio::test]
+async fn a_name_that_was_not_recorded_is_not_released() {
+    for is_old in [true, false] {
+        let (server, client) = start(move |request| is_old.then(|| granted(request))).await;
+        client.lock("x").acquire().await.unwrap().release().await.unwrap();
+        assert_eq!(request(&server, "token=811").await.header(NAME).is_none(), is_old);
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_released_after_a_refusal() {
+    let (server, client) =
+        start(|request| request.target.contains("/acquire").then(|| Reply::problem(Code::LockHeld))).await;
+    let session = client.session().open().await.unwrap();
+    for _ in 0..2 {
+        client.lock("x").session(&session).acquire().await.unwrap_err();
+    }
+    assert!(!server.lines().iter().any(|line| line.contains("/release")));
+}
+
+#[tokio::test]
+async fn a_dropped_release_goes_on_and_comes_before_the_next_claim() {
+    let mut cuts = 0..2;
+    let (server, client) = start(move |request| {
+        (request.target.contains("/release") && cuts.next().is_some()).then_some(Reply::Cut)
+    })
+    .await;
+    let session = client.session().open().await.unwrap();
+    let lock = client.lock("x").session(&session);
+    assert!(lock.clone().acquire().await.unwrap().release().now_or_never().is_none());
+    let _again = lock.acquire().await.unwrap();
+    let lines = server.lines();
+    assert!(lines[2..5].iter().all(|line| line.contains("/release")), "{lines:?}");
+}
+
+#[tokio::test]
+async fn what_only_the_answer_names_is_given_back_when_that_comes() {
+    let (server, client) = start(|_| None).await;
+    assert!(client.session().open().now_or_never().is_none());
+    request(&server, &format!("DELETE /v1/sessions/{ID}")).await;
+    assert!(client.service("s").register(Instance::new("h", 80).id("a")).now_or_never().is_none());
+    request(&server, "DELETE /v1/services/s/instances/a?generation=7").await;
+    assert!(client.queue("q").receive().into_future().now_or_never().is_none());
+    assert_eq!(request(&server, "/nack?delay=0s&count=false").await.body, br#"{"receipts":["r"]}"#);
+}
