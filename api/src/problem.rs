@@ -147,12 +147,11 @@ impl Problem {
 const STANDARD: [&str; 9] =
     ["type", "title", "status", "code", "retry", "effect", "detail", "instance", "revision"];
 
-/// What an answer without a code tells: 502–504 of something in between may hide an effect.
+/// What an answer without a code tells. With 502–504 a proxy says that the node behind it fails, which may hide an effect.
 fn implied_by_status(status: u16) -> (Retry, Effect) {
     match status {
         429 => (Retry::SameRequest, Effect::None),
-        503 => (Retry::OtherNode, Effect::Unknown),
-        502 | 504 => (Retry::SameRequest, Effect::Unknown),
+        502..=504 => (Retry::OtherNode, Effect::Unknown),
         400..500 => (Retry::Never, Effect::None),
         _ => (Retry::Never, Effect::Unknown),
     }
@@ -245,7 +244,7 @@ mod tests {
         let proxy = Problem::parse(502, b"<html>Bad Gateway</html>");
         assert_eq!(
             (proxy.code, proxy.retry, proxy.effect),
-            (Code::Unrecognised, Retry::SameRequest, Effect::Unknown)
+            (Code::Unrecognised, Retry::OtherNode, Effect::Unknown)
         );
         assert_eq!(proxy.detail, r#"status=502 body="<html>Bad Gateway</html>""#);
 

@@ -5,11 +5,16 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coracle_api::Span;
 use reqwest::Method;
 use serde::Serialize;
 
 use crate::escape::escape;
+use crate::transport::ENDLESS;
 use crate::{Error, Fence};
+
+/// The most that a server takes for a wait, and between two heartbeats.
+pub(crate) const LONGEST_WAIT: Duration = Duration::from_mins(10);
 
 /// A request, independent of the node it goes to.
 #[derive(Debug, Clone)]
@@ -83,15 +88,33 @@ impl Call {
 
     /// Ask the server to wait, and be patient for as long.
     pub(crate) fn waiting(mut self, wait: Duration) -> Self {
-        self.wait = wait;
-        self.query("wait", coracle_api::Span::from(wait).to_string())
+        self.wait = if wait >= ENDLESS { LONGEST_WAIT } else { wait };
+        let wait = Span::from(self.wait).to_string();
+        self.query("wait", wait)
+    }
+
+    /// Wait only for what is `left` of the time; never for no time, which is another kind of call.
+    pub(crate) fn shorten_wait(&mut self, left: Duration) {
+        let left = left.max(Duration::from_millis(1)).min(self.wait);
+        // In names and values `=` is escaped.
+        let asked = |wait: Duration| format!("wait={}", Span::from(wait));
+        self.path = self.path.replacen(&asked(self.wait), &asked(left), 1);
+        self.wait = left;
+    }
+
+    pub(crate) fn is_read(&self) -> bool {
+        self.method == Method::GET || self.method == Method::HEAD
+    }
+
+    /// Whether it keeps a session, a registration or a delivery alive.
+    pub(crate) fn is_renewal(&self) -> bool {
+        self.method == Method::POST
+            && self.path.split('?').next().is_some_and(|path| path.ends_with("/renew"))
     }
 
     /// Whether any number of attempts has the effect of one.
     pub(crate) fn is_repeatable(&self) -> bool {
-        self.method == Method::GET
-            || self.method == Method::HEAD
-            || self.headers.iter().any(|(name, _)| *name == "idempotency-key")
+        self.is_read() || self.headers.iter().any(|(name, _)| *name == "idempotency-key")
     }
 
     /// The same with a key that was made after this time, in milliseconds of the Unix epoch.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use coracle_api::{self as api, Event, Limits, Version};
@@ -11,9 +11,8 @@ use serde::de::DeserializeOwned;
 use crate::call::Call;
 use crate::errand::{LastCalls, UnderWay};
 use crate::lock::{Claim, LOCKS};
-use crate::names::Names;
 use crate::semaphore::SEMAPHORES;
-use crate::transport::{Answer, Shared, Transport};
+use crate::transport::{Answer, ENDLESS, Routes, Shared, Transport};
 use crate::{
     Acquire, All, Barrier, Campaign, ClusterApi, Counter, Elections, Error, FencedResource, Group, Kv, Latch,
     Locks, OpenSession, Queue, Semaphores, Service, Services, Sessions, TlsOptions, Topic, TxnBuilder,
@@ -72,14 +71,13 @@ impl Coracle {
     /// The same client with another deadline for each call, retries included. Waits come on top.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
-        Self { deadline, ..self.clone() }
+        Self { deadline: deadline.min(ENDLESS), ..self.clone() }
     }
 
     /// Base URL of the endpoint in use.
     #[must_use]
     pub fn endpoint(&self) -> &str {
-        let current = self.transport.current.load(std::sync::atomic::Ordering::Relaxed);
-        &self.transport.endpoints[current]
+        self.transport.routes.endpoint(self.transport.routes.in_use())
     }
 
     /// Keys and values.
@@ -313,14 +311,14 @@ impl Builder {
     /// Time for a call with all its retries; 30 s if not set. Waits come on top.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
-        self.deadline = deadline;
+        self.deadline = deadline.min(ENDLESS);
         self
     }
 
     /// Time for one attempt, after which the next node is tried; 6 s if not set. Waits come on top.
     #[must_use]
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
-        self.attempt_timeout = timeout;
+        self.attempt_timeout = timeout.min(ENDLESS);
         self
     }
 
@@ -340,24 +338,9 @@ impl Builder {
         }
         let endpoints = self.endpoints.iter().map(|text| base_url(text)).collect::<Result<Vec<_>, _>>()?;
         let https = endpoints.iter().any(|url| url.starts_with("https:"));
-        let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(crate::tls::config(&self.tls, https)?)
-            .dns_resolver(Arc::new(Names::default()))
-            .connect_timeout(self.attempt_timeout.min(Duration::from_secs(3)))
-            .redirect(reqwest::redirect::Policy::none())
-            // Retrying is ours: only here is it known what is idempotent.
-            .retry(reqwest::retry::never())
-            // A proxy between a service and its coordination would be one more thing to fail.
-            .no_proxy()
-            .http2_keep_alive_interval(Duration::from_secs(5))
-            .http2_keep_alive_timeout(Duration::from_secs(5))
-            .user_agent(concat!("coracle-client/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .map_err(|error| Error::Tls(error.to_string()))?;
+        let tls = crate::tls::config(&self.tls, https)?;
         let transport = Transport {
-            http,
-            endpoints,
-            current: AtomicUsize::new(0),
+            routes: Routes::new(endpoints, tls, self.attempt_timeout.min(Duration::from_secs(3))),
             attempt_timeout: self.attempt_timeout,
             bearer: self.bearer,
             show_only: self.show_only,
@@ -404,7 +387,7 @@ mod tests {
             assert!(base_url(bad).is_err(), "{bad}");
         }
         let client = Coracle::builder().endpoints(["a:1, b:2", "c:3"]).build().unwrap();
-        assert_eq!(client.transport.endpoints, ["http://a:1", "http://b:2", "http://c:3"]);
+        assert_eq!(client.transport.routes.endpoints, ["http://a:1", "http://b:2", "http://c:3"]);
         assert!(Coracle::builder().build().is_err());
     }
 }

@@ -9,8 +9,8 @@ use futures::stream::{BoxStream, StreamExt};
 use serde::de::DeserializeOwned;
 
 use crate::backoff::Backoff;
-use crate::call::Call;
-use crate::transport::Failure;
+use crate::call::{Call, LONGEST_WAIT};
+use crate::transport::{Failure, Route};
 use crate::{Coracle, Error};
 
 /// What the frames of a stream mean, and where it goes on.
@@ -63,6 +63,7 @@ pub(crate) fn follow<F: Frames>(
     heartbeat: Duration,
     frames: F,
 ) -> BoxStream<'static, Result<F::Update, Error>> {
+    let heartbeat = heartbeat.min(LONGEST_WAIT);
     let call = call.flag("watch", true).query("heartbeat", Span::from(heartbeat).to_string());
     let reader = Reader {
         give_up: Some(Instant::now() + client.deadline()),
@@ -72,6 +73,7 @@ pub(crate) fn follow<F: Frames>(
         frames,
         backoff: Backoff::default(),
         open: None,
+        route: Route::default(),
         buffer: BytesMut::new(),
         scanned: 0,
         ready: VecDeque::new(),
@@ -95,6 +97,8 @@ struct Reader<F: Frames> {
     /// Until the first connection stands: when to stop trying.
     give_up: Option<Instant>,
     open: Option<Chunks>,
+    /// By which it was opened. Other calls may have left it since.
+    route: Route,
     /// Bytes of a line not yet complete; `scanned` of them are known to hold no line end.
     buffer: BytesMut,
     scanned: usize,
@@ -131,7 +135,8 @@ impl<F: Frames> Reader<F> {
         let call = self.frames.resume(self.call.clone());
         let transport = &self.client.transport;
         match transport.open(&call, transport.attempt_timeout).await? {
-            Ok(response) => {
+            Ok((route, response)) => {
+                self.route = route;
                 self.give_up = None;
                 self.buffer.clear();
                 self.scanned = 0;
@@ -179,7 +184,7 @@ impl<F: Frames> Reader<F> {
 
     /// The connection is gone. A line it left unfinished is dropped: it comes again.
     async fn cut(&mut self, detail: String) -> F::Update {
-        self.client.transport.leave_current();
+        self.client.transport.routes.leave(self.route);
         tokio::time::sleep(self.backoff.next()).await;
         F::reconnecting(detail)
     }
@@ -203,7 +208,7 @@ impl<F: Frames> Reader<F> {
                 Taken::Update(update) => self.ready.push_back(update),
                 Taken::Last { update, leave } => {
                     if leave {
-                        self.client.transport.leave_current();
+                        self.client.transport.routes.leave(self.route);
                     }
                     self.ready.push_back(update);
                     return Ok(false);

@@ -316,7 +316,13 @@ impl Frames for Following {
             }
             TopicFrame::Synced { revision, after } => MessageUpdate::Synced { revision, after },
             TopicFrame::Progress { revision, after } => MessageUpdate::Progress { revision, after },
-            TopicFrame::Gap { from, to } => MessageUpdate::Gap { from, to },
+            TopicFrame::Gap { from, to } => {
+                // The cluster was made anew, and counts from further back.
+                if to < from {
+                    self.begin = Begin::After(to);
+                }
+                MessageUpdate::Gap { from, to }
+            }
             TopicFrame::Lagged { .. } => {
                 return Ok(Taken::Last { update: MessageUpdate::Lagged, leave: false });
             }

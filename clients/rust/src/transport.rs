@@ -1,29 +1,34 @@
 //! The path of a call to some node and back: endpoints, attempts, retries, deadline.
 
+mod failure;
+mod route;
+
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use coracle_api::{Code, Effect, Problem, Retry};
+use coracle_api::{Effect, Problem, Span};
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use serde::de::DeserializeOwned;
 
+pub(crate) use self::failure::Failure;
+use self::failure::{broken, timed_out};
+pub(crate) use self::route::{Route, Routes};
 use crate::Error;
 use crate::backoff::Backoff;
 use crate::call::Call;
 use crate::clock::Moment;
 
+/// Any longer time means "without end", and is cut to this, which a clock can still add.
+pub(crate) const ENDLESS: Duration = Span::MAX.as_duration();
+
 /// Connections to all nodes; shared by all clones of a client.
 #[derive(Debug)]
 pub(crate) struct Transport {
-    pub(crate) http: reqwest::Client,
-    /// Base URLs without a slash at the end; at least one.
-    pub(crate) endpoints: Vec<String>,
-    /// Index of the endpoint in use: everybody stays with it until it fails.
-    pub(crate) current: AtomicUsize,
+    pub(crate) routes: Routes,
     /// Time for one attempt, not counting a wait the server was asked for.
     pub(crate) attempt_timeout: Duration,
     pub(crate) bearer: Option<String>,
@@ -41,17 +46,6 @@ pub(crate) struct Answer {
     pub(crate) body: Bytes,
     /// When the attempt that got this answer was sent. Validity is counted from here.
     pub(crate) sent: Moment,
-}
-
-/// One failed attempt.
-#[derive(Debug)]
-pub(crate) enum Failure {
-    /// The node answered with a problem, perhaps with `Retry-After`.
-    Problem { problem: Box<Problem>, retry_after: Option<Duration> },
-    /// No whole answer.
-    Broken { detail: String, effect: Effect },
-    /// The node's certificate is not trusted: the same every time.
-    Untrusted { detail: String },
 }
 
 impl Answer {
@@ -80,52 +74,11 @@ impl Answer {
     }
 }
 
-impl Failure {
-    /// Whether another attempt makes sense, and whether it should go to another node.
-    fn retry(&self) -> (bool, bool) {
-        match self {
-            Failure::Broken { .. } | Failure::Untrusted { .. } => (true, true),
-            Failure::Problem { problem, .. } => match problem.retry {
-                Retry::SameRequest => (true, false),
-                Retry::OtherNode => (true, true),
-                Retry::Never | Retry::AfterReread | Retry::AfterChange => (false, false),
-            },
-        }
-    }
-
-    /// Up to when keys are forgotten, if that is why the call was refused.
-    fn forgotten(&self) -> Option<u64> {
-        let Failure::Problem { problem, .. } = self else { return None };
-        let until =
-            problem.extra.get("forgotten_until").filter(|_| problem.code == Code::IdempotencyKeyExpired);
-        until?.as_str()?.parse().ok().map(coracle_api::Instant::unix_ms)
-    }
-
-    fn effect(&self) -> Effect {
-        match self {
-            Failure::Problem { problem, .. } => problem.effect,
-            Failure::Broken { effect, .. } => *effect,
-            Failure::Untrusted { .. } => Effect::None,
-        }
-    }
-
-    /// As the end of a call. `effect` covers all its attempts.
-    pub(crate) fn into_error(self, effect: Effect) -> Error {
-        match self {
-            Failure::Problem { mut problem, .. } => {
-                problem.effect = effect;
-                Error::Problem(problem)
-            }
-            Failure::Broken { detail, .. } => Error::Unreachable { detail, effect },
-            Failure::Untrusted { detail } => Error::Tls(detail),
-        }
-    }
-}
-
 impl Transport {
     /// Make a call, again and elsewhere as often as it takes, until `deadline` has passed.
     pub(crate) async fn send(&self, call: &Call, deadline: Duration) -> Result<Answer, Error> {
-        let end = Instant::now() + deadline + call.wait;
+        let waits_until = Instant::now() + call.wait;
+        let end = waits_until + deadline;
         let mut call = Cow::Borrowed(call);
         let forgotten = self.forgotten.load(Ordering::Relaxed);
         if forgotten > unix_ms() {
@@ -137,10 +90,10 @@ impl Transport {
         let mut untrusted = 0;
         let mut before = None;
         loop {
-            let endpoint = self.current.load(Ordering::Relaxed);
             let left = end.saturating_duration_since(Instant::now());
-            let timeout = (self.attempt_timeout + call.wait).min(left);
-            let failure = match self.attempt(endpoint, &call, timeout).await? {
+            // A node that is asked to wait gets all that time, even past the end: it is not failing by doing so.
+            let patience = self.attempt_timeout.min(if call.wait.is_zero() { left } else { deadline });
+            let failure = match self.once(&call, patience + call.wait).await? {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
@@ -154,108 +107,79 @@ impl Transport {
             }
             unknown |= failure.effect() == Effect::Unknown;
             untrusted = if matches!(failure, Failure::Untrusted { .. }) { untrusted + 1 } else { 0 };
-            let (again, elsewhere) = failure.retry();
-            if !again {
-                // A refusal of a repeatable call is the answer to all its attempts.
-                return Err(match failure {
-                    Failure::Problem { problem, .. } => Error::Problem(problem),
-                    other => other.into_error(Effect::Unknown),
-                });
-            }
-            if elsewhere {
-                self.leave(endpoint);
+            if !failure.retry().0 {
+                let is_open = unknown && !call.is_read() && !failure.is_of_the_log();
+                let effect = if is_open { Effect::Unknown } else { failure.effect() };
+                return Err(failure.into_error(effect));
             }
             let pause = match &failure {
                 Failure::Problem { retry_after: Some(retry_after), .. } => (*retry_after).max(backoff.next()),
                 _ => backoff.next(),
             };
-            let hopeless = Instant::now() + pause >= end || untrusted >= self.endpoints.len();
+            let hopeless = Instant::now() + pause >= end || untrusted >= self.routes.endpoints.len();
             if hopeless || (unknown && !call.is_repeatable()) {
                 // What was cut short by our own deadline says less than the answer before it.
-                let cut_short =
-                    matches!(failure, Failure::Broken { .. }) && left < self.attempt_timeout + call.wait;
+                let cut_short = matches!(failure, Failure::Broken { .. }) && patience < self.attempt_timeout;
                 let told = before.filter(|before| cut_short && matches!(before, Failure::Problem { .. }));
                 let effect = if unknown { Effect::Unknown } else { Effect::None };
                 return Err(told.unwrap_or(failure).into_error(effect));
             }
             before = Some(failure);
             tokio::time::sleep(pause).await;
+            // A change is repeated word for word: with another `wait` older servers refuse its key.
+            if call.is_read() && !call.wait.is_zero() {
+                call.to_mut().shorten_wait(waits_until.saturating_duration_since(Instant::now()));
+            }
         }
     }
 
-    /// Make a call once, at the endpoint in use, which is left if it fails.
+    /// Open a stream on the route in use, which is left if it fails.
+    pub(crate) async fn open(
+        &self,
+        call: &Call,
+        timeout: Duration,
+    ) -> Result<Result<(Route, reqwest::Response), Failure>, Error> {
+        let (route, request) = self.request(call)?;
+        let exchange = async {
+            let response = request.send().await.map_err(|error| broken(&error))?;
+            if response.status().is_success() { Ok((route, response)) } else { Err(refusal(response).await) }
+        };
+        Ok(self.attempt(route, timeout, exchange).await)
+    }
+
+    /// Make a call once, on the route in use, which is left if it fails.
     pub(crate) async fn once(
         &self,
         call: &Call,
         timeout: Duration,
     ) -> Result<Result<Answer, Failure>, Error> {
-        let endpoint = self.current.load(Ordering::Relaxed);
-        let result = self.attempt(endpoint, call, timeout).await?;
-        if let Err(failure) = &result
-            && failure.retry().1
-        {
-            self.leave(endpoint);
-        }
-        Ok(result)
-    }
-
-    /// Open a stream at the endpoint in use, which is left if it fails.
-    pub(crate) async fn open(
-        &self,
-        call: &Call,
-        timeout: Duration,
-    ) -> Result<Result<reqwest::Response, Failure>, Error> {
-        let endpoint = self.current.load(Ordering::Relaxed);
-        let sending = self.request(endpoint, call)?.send();
-        let result = match tokio::time::timeout(timeout, sending).await {
-            Err(_) => Err(timed_out(&self.endpoints[endpoint], timeout)),
-            Ok(Err(error)) => Err(broken(&error)),
-            Ok(Ok(response)) if response.status().is_success() => Ok(response),
-            Ok(Ok(response)) => match tokio::time::timeout(timeout, receive(response)).await {
-                Ok(Err(failure)) => Err(failure),
-                _ => Err(timed_out(&self.endpoints[endpoint], timeout)),
-            },
-        };
-        if let Err(failure) = &result
-            && failure.retry().1
-        {
-            self.leave(endpoint);
-        }
-        Ok(result)
-    }
-
-    /// Go on with the next endpoint, unless somebody already left this one.
-    pub(crate) fn leave(&self, endpoint: usize) {
-        let next = (endpoint + 1) % self.endpoints.len();
-        let _ = self.current.compare_exchange(endpoint, next, Ordering::Relaxed, Ordering::Relaxed);
-    }
-
-    /// Go on with the next endpoint.
-    pub(crate) fn leave_current(&self) {
-        self.leave(self.current.load(Ordering::Relaxed));
-    }
-
-    async fn attempt(
-        &self,
-        endpoint: usize,
-        call: &Call,
-        timeout: Duration,
-    ) -> Result<Result<Answer, Failure>, Error> {
-        let request = self.request(endpoint, call)?;
+        let (route, request) = self.request(call)?;
         let sent = Moment::now();
         let exchange = async {
             let response = request.send().await.map_err(|error| broken(&error))?;
             receive(response).await
         };
-        Ok(match tokio::time::timeout(timeout, exchange).await {
-            Err(_) => Err(timed_out(&self.endpoints[endpoint], timeout)),
-            Ok(Err(failure)) => Err(failure),
-            Ok(Ok((status, headers, body))) => Ok(Answer { status, headers, body, sent }),
-        })
+        let received = self.attempt(route, timeout, exchange).await;
+        Ok(received.map(|(status, headers, body)| Answer { status, headers, body, sent }))
     }
 
-    fn request(&self, endpoint: usize, call: &Call) -> Result<reqwest::RequestBuilder, Error> {
-        let base = &self.endpoints[endpoint];
+    async fn attempt<T>(
+        &self,
+        route: Route,
+        timeout: Duration,
+        exchange: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let result = tokio::time::timeout(timeout, exchange).await;
+        let result = result.unwrap_or_else(|_| Err(timed_out(self.routes.endpoint(route), timeout)));
+        if result.as_ref().is_err_and(|failure| failure.retry().1) {
+            self.routes.leave(route);
+        }
+        result
+    }
+
+    fn request(&self, call: &Call) -> Result<(Route, reqwest::RequestBuilder), Error> {
+        let (route, http) = self.routes.take(call)?;
+        let base = self.routes.endpoint(route);
         if steps(&call.path) {
             return Err(Error::Invalid(
                 "nothing is named . or ..: in a URL they are steps within the path".into(),
@@ -264,7 +188,7 @@ impl Transport {
         if self.show_only {
             return Err(Error::Shown(call.as_curl(base)));
         }
-        let mut request = self.http.request(call.method.clone(), format!("{base}{}", call.path));
+        let mut request = http.request(call.method.clone(), format!("{base}{}", call.path));
         for (name, value) in &call.headers {
             request = request.header(&**name, value);
         }
@@ -274,7 +198,7 @@ impl Transport {
         if let Some(body) = &call.body {
             request = request.body(body.clone());
         }
-        Ok(request)
+        Ok((route, request))
     }
 }
 
@@ -287,50 +211,26 @@ fn steps(path: &str) -> bool {
 /// The whole answer; an error status becomes its problem.
 async fn receive(response: reqwest::Response) -> Result<(StatusCode, HeaderMap, Bytes), Failure> {
     let (status, headers) = (response.status(), response.headers().clone());
-    let body = response.bytes().await.map_err(|error| broken(&error))?;
-    if status.is_success() || status == StatusCode::NOT_MODIFIED {
-        return Ok((status, headers, body));
+    if !status.is_success() && status != StatusCode::NOT_MODIFIED {
+        return Err(refusal(response).await);
     }
-    let problem = Box::new(Problem::parse(status.as_u16(), &body));
-    let seconds = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
-    Err(Failure::Problem { problem, retry_after: seconds.map(Duration::from_secs) })
+    Ok((status, headers, response.bytes().await.map_err(|error| broken(&error))?))
+}
+
+async fn refusal(response: reqwest::Response) -> Failure {
+    let seconds =
+        response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
+    let (status, retry_after) =
+        (response.status().as_u16(), seconds.map(|seconds| Duration::from_secs(seconds).min(ENDLESS)));
+    match response.bytes().await {
+        Ok(body) => Failure::Problem { problem: Box::new(Problem::parse(status, &body)), retry_after },
+        Err(error) => broken(&error),
+    }
 }
 
 fn unix_ms() -> u64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn broken(error: &reqwest::Error) -> Failure {
-    // Only while connecting is it sure that nothing was sent.
-    let effect = if error.is_connect() || error.is_builder() { Effect::None } else { Effect::Unknown };
-    let mut detail = error.to_string();
-    let mut source = std::error::Error::source(error);
-    while let Some(cause) = source {
-        detail = format!("{detail}: {cause}");
-        if is_untrusted(cause) {
-            return Failure::Untrusted { detail };
-        }
-        source = cause.source();
-    }
-    Failure::Broken { detail, effect }
-}
-
-/// Whether TLS refused the other's certificate. Errors of IO hide what they wrap from `source`.
-fn is_untrusted(error: &(dyn std::error::Error + 'static)) -> bool {
-    if let Some(tls) = error.downcast_ref::<rustls::Error>() {
-        return matches!(tls, rustls::Error::InvalidCertificate(_));
-    }
-    let wrapped = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-    wrapped.is_some_and(|inner| is_untrusted(inner))
-}
-
-fn timed_out(endpoint: &str, timeout: Duration) -> Failure {
-    let after = coracle_api::Span::from(timeout);
-    Failure::Broken {
-        detail: format!("no answer after={after} endpoint={endpoint}"),
-        effect: Effect::Unknown,
-    }
 }
 
 pub(crate) type Shared = Arc<Transport>;

@@ -26,7 +26,8 @@ pub enum Update<I> {
     Change { revision: u64, time: coracle_api::Instant, events: Events },
     /// Nothing else happened up to `revision`.
     Progress { revision: u64 },
-    /// The changes after `from` up to and including `to` are no longer kept; a snapshot follows.
+    /// The changes after `from` up to and including `to` are no longer kept; a snapshot follows. If `from` is the
+    /// greater, the cluster never had that revision: it was made anew.
     Gap { from: u64, to: u64 },
     /// We read too slowly and were cut off; nothing is lost, the watch goes on by itself.
     Lagged { revision: u64 },

@@ -3,7 +3,6 @@
 //! A runtime that ends drops its tasks, and waits for that. The call is made within that drop, on a thread and over
 //! connections of its own: those of the client are driven by tasks that run no more.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -37,10 +36,7 @@ impl LastCalls {
         let send = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
             let fresh = self.settings.clone().deadline(left).build().ok()?;
-            fresh
-                .transport
-                .current
-                .store(client.transport.current.load(Ordering::Relaxed), Ordering::Relaxed);
+            fresh.transport.routes.go_to(client.transport.routes.in_use());
             let answer = runtime.block_on(fresh.send(call.clone()));
             // The look-up of a name may still block a thread.
             runtime.shutdown_background();

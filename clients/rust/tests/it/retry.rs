@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use coracle_client::api::{Code, Effect};
-use coracle_client::{Coracle, Error, Fence};
+use coracle_client::{Coracle, Error, Fence, Update};
+use futures::StreamExt;
 
-use crate::fake::{Fake, Reply, nobody};
+use crate::fake::{Fake, Reply, Then, nobody};
 
 const PUT: &str = r#"{"key":"a","revision":7,"version":1}"#;
 
@@ -237,4 +238,39 @@ async fn a_first_attempt_with_a_forgotten_time_is_made_again_with_a_later_key() 
     let error = client.kv().put("a", "1").await.unwrap_err();
     assert_eq!(error.code(), Some(Code::IdempotencyKeyExpired));
     assert_eq!(server.seen().len(), 5);
+}
+
+#[tokio::test]
+async fn a_refusal_at_the_door_says_nothing_of_an_answer_that_was_lost() {
+    for (code, effect) in [(Code::HostNotAllowed, Effect::Unknown), (Code::RevisionMismatch, Effect::None)] {
+        let server = Fake::start(in_turn(vec![Reply::Cut, Reply::problem(code)])).await;
+        let error = client(&[&server.url]).kv().put("a", "1").await.unwrap_err();
+        assert_eq!((error.code(), error.effect()), (Some(code), effect));
+    }
+}
+
+#[tokio::test]
+async fn the_longest_duration_is_taken_everywhere() {
+    let server = Fake::start(|_| Reply::problem(Code::PermissionDenied)).await;
+    let builder = Coracle::builder().endpoints([&server.url]).attempt_timeout(Duration::MAX);
+    let client = builder.build().unwrap().with_deadline(Duration::MAX);
+    let sent = client.queue("q").send("x").wait(Duration::MAX).await;
+    assert_eq!(sent.unwrap_err().code(), Some(Code::PermissionDenied));
+    let update = client.events(None).heartbeat(Duration::MAX).from_now().next().await.unwrap();
+    assert_eq!(update.unwrap_err().code(), Some(Code::PermissionDenied));
+    assert!(server.lines().iter().all(|line| line.contains("=10m")), "{:?}", server.lines());
+}
+
+#[tokio::test]
+async fn a_watch_that_is_cut_does_not_lead_back_to_the_endpoint_that_was_left() {
+    let synced =
+        Reply::Stream { chunks: vec!["{\"type\":\"synced\",\"revision\":1}\n".into()], then: Then::Cut };
+    let dying = Fake::start(in_turn(vec![synced, Reply::Cut])).await;
+    let server = Fake::start(|_| Reply::json(201, PUT)).await;
+    let client = Coracle::builder().endpoints([&dying.url, &server.url]).build().unwrap();
+    let mut watch = client.events(None).from_now();
+    assert!(matches!(watch.next().await, Some(Ok(Update::Synced { .. }))));
+    client.kv().put("a", "1").await.unwrap();
+    assert!(matches!(watch.next().await, Some(Ok(Update::Reconnecting { .. }))));
+    assert_eq!(client.endpoint(), server.url);
 }

@@ -1,0 +1,104 @@
+//! The way to the cluster that is in use: one endpoint, and connections to it.
+//!
+//! Everybody stays on it until it fails. Then its connections are dropped with it, even if there is no other endpoint: a
+//! balancer chooses a node for each connection, not for each request.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::Error;
+use crate::call::Call;
+use crate::names::Names;
+
+/// How many routes were left before this one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Route(usize);
+
+/// See the module.
+pub(crate) struct Routes {
+    /// Base URLs without a slash at the end; at least one.
+    pub(crate) endpoints: Vec<String>,
+    tls: rustls::ClientConfig,
+    names: Arc<Names>,
+    connect_timeout: Duration,
+    current: Mutex<Current>,
+}
+
+/// Pools of connections are made when they are needed.
+#[derive(Default)]
+struct Current {
+    route: Route,
+    calls: Option<reqwest::Client>,
+    /// With HTTP/2 waits can take all streams of a connection, and unread watches all of its window.
+    renewals: Option<reqwest::Client>,
+}
+
+impl Routes {
+    pub(crate) fn new(endpoints: Vec<String>, tls: rustls::ClientConfig, connect_timeout: Duration) -> Self {
+        Self { endpoints, tls, names: Arc::default(), connect_timeout, current: Mutex::default() }
+    }
+
+    pub(crate) fn endpoint(&self, route: Route) -> &str {
+        &self.endpoints[route.0 % self.endpoints.len()]
+    }
+
+    pub(crate) fn in_use(&self) -> Route {
+        self.current().route
+    }
+
+    /// Go on where another client with the same endpoints is.
+    pub(crate) fn go_to(&self, route: Route) {
+        let mut current = self.current();
+        if current.route != route {
+            *current = Current { route, ..Current::default() };
+        }
+    }
+
+    /// The route in use, and its connections for this kind of call.
+    pub(super) fn take(&self, call: &Call) -> Result<(Route, reqwest::Client), Error> {
+        let Current { route, calls, renewals } = &mut *self.current();
+        let pool = match if call.is_renewal() { renewals } else { calls } {
+            Some(pool) => pool,
+            none => none.insert(self.pool()?),
+        };
+        Ok((*route, pool.clone()))
+    }
+
+    /// Go on with the next endpoint and new connections, unless somebody already left this route. Calls under way go on.
+    pub(crate) fn leave(&self, route: Route) {
+        let mut current = self.current();
+        if current.route == route {
+            *current = Current { route: Route(route.0.wrapping_add(1)), ..Current::default() };
+        }
+    }
+
+    fn current(&self) -> MutexGuard<'_, Current> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn pool(&self) -> Result<reqwest::Client, Error> {
+        reqwest::Client::builder()
+            .tls_backend_preconfigured(self.tls.clone())
+            .dns_resolver(self.names.clone())
+            .connect_timeout(self.connect_timeout)
+            .redirect(reqwest::redirect::Policy::none())
+            // Retrying is ours: only here is it known what is idempotent.
+            .retry(reqwest::retry::never())
+            // A proxy between a service and its coordination would be one more thing to fail.
+            .no_proxy()
+            // A node gives up a wait during an outage of the network, and only a probe finds that out afterwards.
+            .tcp_keepalive(Duration::from_secs(5))
+            .tcp_keepalive_interval(Duration::from_secs(2))
+            .http2_keep_alive_interval(Duration::from_secs(5))
+            .http2_keep_alive_timeout(Duration::from_secs(5))
+            .user_agent(concat!("coracle-client/", env!("CARGO_PKG_VERSION")))
+            .build()
+            .map_err(|error| Error::Tls(error.to_string()))
+    }
+}
+
+impl std::fmt::Debug for Routes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Routes").field("endpoints", &self.endpoints).finish_non_exhaustive()
+    }
+}
