@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 use crate::value::optional_members;
 use crate::{Entry, Instant, Key, Mode, Problem, Progress, SessionId, SessionState, Value};
 
-/// Why the server ends a stream. Either way: continue elsewhere, after the last revision seen.
+/// Why the server ends a stream. In each case: continue elsewhere, after the last revision seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -15,6 +15,8 @@ pub enum ByeReason {
     Shutdown,
     /// As many frames as `limit` asked for were sent.
     Limit,
+    /// The node is cut off from its cluster.
+    NoLeader,
     #[serde(other)]
     #[cfg_attr(feature = "schema", schemars(skip))]
     Other,

@@ -25,6 +25,7 @@ mod locks;
 mod locks_line;
 mod many;
 mod membership;
+mod network;
 mod overload;
 mod pause;
 mod queues;

@@ -7,6 +7,7 @@ pub mod certificates;
 pub mod check;
 pub mod cluster;
 pub mod files;
+pub mod forwarder;
 pub mod history;
 pub mod http;
 pub mod load;

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver;
 use openraft::{RaftState, ServerState};
 use tokio::time::timeout;
 
@@ -77,6 +78,24 @@ impl Inner {
             }
         }
         Some(index)
+    }
+
+    /// Whether enough voters answer to elect a leader.
+    pub async fn reaches_majority(&self) -> bool {
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let (question, deadline) = (&Request::Ask(Ask::Voted), Instant::now() + ROUND);
+        let mut reached = BTreeSet::from([self.id]);
+        let others = membership.voter_ids().filter(|voter| *voter != self.id);
+        let mut answers: FuturesUnordered<_> =
+            others.map(|voter| async move { (voter, self.ask(voter, question, deadline).await) }).collect();
+        while !is_quorum(membership.get_joint_config(), &reached) {
+            let Some((voter, answer)) = answers.next().await else { return false };
+            // An older build does not know the question, and says so.
+            if matches!(answer, Ok(Answer::Voted(_) | Answer::Failed(Failure::Unknown))) {
+                reached.insert(voter);
+            }
+        }
+        true
     }
 
     /// The newest term that another voter has voted in, as of after this call.

@@ -7,11 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use coracle_store::{Level, Millis, Program, SessionId};
+use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use tokio::task::JoinHandle;
 
 use crate::clock::wall;
+use crate::contact::{self, Contact};
 use crate::disk::{Disk, SnapshotData};
 use crate::forward::{Answer, Ask, Failure, Request};
 use crate::gather::Gather;
@@ -56,6 +58,7 @@ pub struct Inner {
     /// Held by the change of members that is under way, on the leader.
     pub changing: tokio::sync::Mutex<()>,
     pub barrier: Arc<ReadBarrier<Circumstance>>,
+    pub contact: Contact,
     pub renewals: Renewals,
     pub proposals: Gather<Proposal>,
     /// The clock of sessions, while this node leads.
@@ -130,6 +133,7 @@ impl Inner {
             board: Board::default(),
             changing: tokio::sync::Mutex::default(),
             barrier: ReadBarrier::new(),
+            contact: Contact::default(),
             renewals: Renewals::default(),
             proposals: Gather::default(),
             deadlines: Mutex::default(),
@@ -174,28 +178,27 @@ impl Inner {
     }
 
     fn spawn_tasks(self: &Arc<Self>, votes: bool) {
-        let mut tasks: Vec<JoinHandle<()>> = leader::duties(self).into_iter().map(tokio::spawn).collect();
-        tasks.push(tokio::spawn(upkeep::mirror(self.clone())));
-        tasks.push(tokio::spawn(upkeep::sweep(self.clone())));
-        tasks.push(tokio::spawn(members::news::run(self.clone())));
-        tasks.push(tokio::spawn(members::finish(self.clone())));
-        tasks.push(tokio::spawn(members::absent::run(self.clone())));
+        let mut tasks = leader::duties(self);
+        tasks.push(upkeep::mirror(self.clone()).boxed());
+        tasks.push(upkeep::sweep(self.clone()).boxed());
+        tasks.push(contact::run(self.clone()).boxed());
+        tasks.push(members::news::run(self.clone()).boxed());
+        tasks.push(members::finish(self.clone()).boxed());
+        tasks.push(members::absent::run(self.clone()).boxed());
         if votes {
-            tasks.push(tokio::spawn(members::ask_for_a_vote(self.clone())));
+            tasks.push(members::ask_for_a_vote(self.clone()).boxed());
         }
-        tasks.push(tokio::spawn({
-            let node = self.clone();
-            async move { node.hand_over().await }
-        }));
-        tasks.push(tokio::spawn({
-            let node = self.clone();
-            async move { node.barrier.serve(|| node.round()).await }
-        }));
-        tasks.push(tokio::spawn({
-            let (wal, shared) = (self.wal.clone(), self.shared.clone());
-            async move { shared.fail(&wal.failed().await) }
-        }));
-        *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks;
+        let node = self.clone();
+        tasks.push(async move { node.hand_over().await }.boxed());
+        let node = self.clone();
+        tasks.push(async move { node.barrier.serve(|| node.round()).await }.boxed());
+        let (wal, shared) = (self.wal.clone(), self.shared.clone());
+        tasks.push(async move { shared.fail(&wal.failed().await) }.boxed());
+        let spawn = |task| {
+            let shared = self.shared.clone();
+            tokio::spawn(upkeep::vital(task, move |reason| shared.fail(reason)))
+        };
+        *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks.into_iter().map(spawn).collect();
     }
 
     /// One read-index round, for everybody who waits.

@@ -7,6 +7,7 @@ pub mod checkpoint;
 mod clock;
 pub mod codec;
 mod confirm;
+mod contact;
 mod disk;
 pub mod files;
 mod forward;

@@ -291,7 +291,23 @@ impl Node {
     /// Time since this node last knew that it was up to date (for `max_stale`).
     #[must_use]
     pub fn staleness(&self) -> Duration {
-        self.0.peers_seen.staleness(self.0.leads())
+        self.0.contact.staleness()
+    }
+
+    /// A read barrier that was asked for at this moment has been passed: staleness counts from there.
+    pub fn was_fresh(&self, at: Instant) {
+        self.0.contact.was_fresh(at);
+    }
+
+    /// Whether this node has been without a leader for longer than an election explains.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        self.0.contact.is_cut_off()
+    }
+
+    /// Resolves the next time that this node is found to be cut off: about once a second for as long as it is.
+    pub fn cut_off(&self) -> impl Future<Output = ()> {
+        self.0.contact.cut_off.notified()
     }
 
     /// Renew a session: answers the time it is good for, counted from when the renewal arrived here.

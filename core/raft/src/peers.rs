@@ -99,12 +99,6 @@ impl PeersSeen {
         self.silence() < LEADER_SILENCE
     }
 
-    /// Time since this node last knew that it was up to date.
-    #[must_use]
-    pub fn staleness(&self, leads: bool) -> Duration {
-        if leads { Duration::ZERO } else { self.silence() }
-    }
-
     fn silence(&self) -> Duration {
         match self.heard.load(Ordering::Acquire) {
             0 => Duration::MAX,

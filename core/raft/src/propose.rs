@@ -79,6 +79,10 @@ impl Inner {
             };
             match answer {
                 Answer::Failed(failure) => match failure.into() {
+                    // The time that a session has left is better spent at another node.
+                    Circumstance::NoLeader if matches!(ask, Ask::Renew(_)) && self.contact.is_cut_off() => {
+                        return Err(Circumstance::NoLeader);
+                    }
                     Circumstance::NoLeader => {
                         self.pause(deadline).await.map_err(|circumstance| given_up(begun, circumstance))?;
                     }

@@ -1,10 +1,12 @@
 //! Upkeep of a running node: follow the leader and the membership, sweep late waits.
 
 use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use tokio::task::JoinHandle;
@@ -16,6 +18,16 @@ use crate::types::NodeId;
 
 /// How often waits are looked through for those that are late.
 const SWEEP: Duration = Duration::from_millis(20);
+
+/// Run a task that the node cannot do without. If it panics the node has to `stop`: it would look ready, and expire no
+/// session or answer no read any more.
+pub async fn vital(task: impl Future<Output = ()>, stop: impl FnOnce(&str)) {
+    if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
+        let message =
+            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        stop(&format!("a task of the node has panicked: {}", message.unwrap_or("see the log")));
+    }
+}
 
 /// Keep the atomics and the address book up to what openraft knows.
 pub async fn mirror(node: Arc<Inner>) {
@@ -103,5 +115,18 @@ pub async fn sweep(node: Arc<Inner>) {
                 }
             }));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_that_panics_stops_the_node_and_one_that_ends_does_not() {
+        let mut reasons = Vec::new();
+        vital(async {}, |reason| reasons.push(reason.to_owned())).await;
+        vital(async { panic!("broken") }, |reason| reasons.push(reason.to_owned())).await;
+        assert_eq!(reasons, ["a task of the node has panicked: broken"]);
     }
 }

@@ -124,6 +124,12 @@ impl App {
         let _ = receiver.wait_for(|drain| *drain).await;
     }
 
+    /// Whether this node has lost contact with its cluster.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        self.node.is_cut_off()
+    }
+
     /// Id of this node.
     #[must_use]
     pub fn id(&self) -> u64 {

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use coracle_raft::node::Watch;
 use coracle_store::Revision;
 
-use crate::read::quiet_up_to;
-use crate::rest::Woken;
+use crate::read::{Freshness, quiet_up_to};
+use crate::rest::{Leave, Woken};
 use crate::{Admitted, App};
 
 pub use families::{Families, families};
@@ -31,7 +31,7 @@ pub enum Frame<I, C> {
     Snapshot { revision: Revision, items: I, more: bool },
     /// What happened, in order.
     Changes(C),
-    /// What was between these positions is kept no more.
+    /// What was between these positions is kept no more. If `from` is the greater, the cluster never had it.
     Gap { from: u64, to: u64 },
     /// All that was there already is told: what comes now is new.
     Synced { revision: Revision, after: u64 },
@@ -39,8 +39,8 @@ pub enum Frame<I, C> {
     Progress { revision: Revision, after: u64 },
     /// The last frame of a reader that is too slow. If `after` is 0, it has to begin again.
     Lagged { after: u64 },
-    /// The last frame before the node stops.
-    Bye { after: u64 },
+    /// The last frame at this node: the reader goes on at another.
+    Bye { why: Leave, after: u64 },
 }
 
 /// What is next in a source.
@@ -83,11 +83,15 @@ pub struct Stream<S> {
     /// On all that the source reads.
     watch: Watch,
     stage: Stage,
+    /// See [`App::stays`].
+    stays: bool,
     _place: Admitted,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
+    /// Nothing up to this revision is asked for.
+    New(Revision),
     /// Telling what was there already.
     Catching,
     Live,
@@ -96,8 +100,15 @@ enum Stage {
 
 impl<S: Source> Stream<S> {
     /// At a place among the open streams. The watch is older than the position of the source.
-    pub(crate) fn new(app: &App, source: S, watch: Watch, place: Admitted) -> Self {
-        Self { app: app.clone(), source, watch, stage: Stage::Catching, _place: place }
+    pub(crate) fn new(app: &App, source: S, watch: Watch, place: Admitted, freshness: Freshness) -> Self {
+        Self {
+            app: app.clone(),
+            source,
+            watch,
+            stage: Stage::Catching,
+            stays: app.stays(freshness),
+            _place: place,
+        }
     }
 
     /// Where a reader goes on that has read all so far.
@@ -111,6 +122,10 @@ impl<S: Source> Stream<S> {
     pub async fn next(&mut self, mut quiet: Instant) -> Option<Frame<S::Items, S::Changes>> {
         // A reader that reads fast would have this thread for as long as there is something.
         tokio::task::yield_now().await;
+        if let Stage::New(revision) = self.stage {
+            self.stage = Stage::Live;
+            return Some(Frame::Synced { revision, after: self.source.after() });
+        }
         while self.stage != Stage::Ended {
             match self.source.look(&self.app, self.stage == Stage::Live).await {
                 Next::Frame(frame) => return Some(frame),
@@ -128,11 +143,13 @@ impl<S: Source> Stream<S> {
                     return Some(Frame::Lagged { after });
                 }
             }
+            self.stays &= self.app.is_cut_off();
             match self.app.rest(self.watch.changed(), Some(quiet)).await {
                 Woken::Changed(_) => {}
-                Woken::Draining => {
+                Woken::Leave(Leave::CutOff) if self.stays => {}
+                Woken::Leave(why) => {
                     self.stage = Stage::Ended;
-                    return Some(Frame::Bye { after: self.source.after() });
+                    return Some(Frame::Bye { why, after: self.source.after() });
                 }
                 Woken::Time => match Box::pin(self.quiet()).await {
                     Some(revision) => {

@@ -1,9 +1,12 @@
 //! A stream that holds: a session, a claim or deliveries are the reader's for as long as it listens (`hold=true` over HTTP).
 //!
-//! The session is renewed while the stream is read. When that is dropped the ttl runs as grace, or the session is closed
-//! at once. What is held ([`Held`]) says when there is something to look at, and what is new.
+//! The session is renewed while the stream is read and its [`Listener`] answers, so the ttl runs from the moment a machine
+//! is lost. When the stream is dropped the ttl runs as grace, or the session is closed at once.
+//!
+//! What is held ([`Held`]) says when there is something to look at, and what is new.
 
 mod in_line;
+mod pace;
 
 use std::future::Future;
 use std::time::Instant;
@@ -13,12 +16,14 @@ use coracle_recipes::lock::Mode;
 use coracle_store::{Cause, Revision, SessionId, Timestamp, session};
 
 use crate::claim::Standing;
-use crate::renewals::{Renewal, Renewed, SESSION_EXPIRED};
-use crate::rest::Woken;
+use crate::renewals::{NOT_RENEWED, Renewal, Renewed, SESSION_EXPIRED};
+use crate::rest::{Leave, Woken};
 use crate::write::{Undo, Withdrawal};
 use crate::{Admitted, App, Caller, Fault};
 
 pub use in_line::{InLine, Told};
+use pace::Pace;
+pub use pace::{BEAT, Listener};
 
 /// How something is held.
 #[derive(Debug, Clone, Copy)]
@@ -44,7 +49,7 @@ pub enum Frame<T> {
         mode: Option<Mode>,
         valid_for: Span,
     },
-    /// The session was renewed.
+    /// It is still held.
     Held {
         valid_for: Span,
     },
@@ -56,8 +61,8 @@ pub enum Frame<T> {
         reason: String,
         detail: Option<String>,
     },
-    /// The node stops, not what is held: it can be resumed elsewhere.
-    Bye,
+    /// The stream ends, not what is held: it can be resumed at another node.
+    Bye(Leave),
     Fault(Fault),
 }
 
@@ -154,6 +159,7 @@ pub struct Stream<H: Held> {
     holding: Holding<H::News>,
     held: H,
     begun: bool,
+    pace: Pace,
 }
 
 impl<H: Held> Stream<H> {
@@ -178,7 +184,7 @@ impl<H: Held> Stream<H> {
             closing,
             _place: place,
         };
-        Self { holding, held, begun: false }
+        Self { holding, held, begun: false, pace: Pace::new() }
     }
 
     #[must_use]
@@ -186,10 +192,21 @@ impl<H: Held> Stream<H> {
         self.holding.session
     }
 
+    #[must_use]
+    pub fn ttl(&self) -> Span {
+        self.holding.ttl()
+    }
+
+    /// Renew only while this listener answers.
+    pub fn set_listener(&mut self, listener: impl Listener + 'static) {
+        self.pace.listener = Some(Box::new(listener));
+    }
+
     /// What is new, one thing at least; `None` at the end.
     pub async fn next(&mut self) -> Option<Vec<Frame<H::News>>> {
         loop {
             if !self.holding.frames.is_empty() {
+                self.pace.spoke = Instant::now();
                 return Some(std::mem::take(&mut self.holding.frames));
             }
             if self.holding.ended {
@@ -201,9 +218,11 @@ impl<H: Held> Stream<H> {
             }
             let Holding { app, renewal, until, granted, .. } = &self.holding;
             let end = until.filter(|_| !granted);
-            let alarm = end.map_or(renewal.next, |end| end.min(renewal.next));
+            let next = self.pace.next(renewal.next);
+            let alarm = end.map_or(next, |end| end.min(next));
             match app.rest(self.held.changed(), Some(alarm)).await {
-                Woken::Draining => self.bye(),
+                Woken::Leave(Leave::CutOff) if self.can_hold_out() => {}
+                Woken::Leave(why) => self.bye(why),
                 Woken::Changed(()) => self.look().await,
                 Woken::Time if end.is_some_and(|end| Instant::now() >= end) => self.timeout(),
                 // Boxed, here and below: what happens once in a while shall not make every stream larger.
@@ -227,13 +246,23 @@ impl<H: Held> Stream<H> {
     }
 
     async fn renew(&mut self) {
+        if !self.pace.is_heard() {
+            // No frames meanwhile: TCP repeats them ever more rarely, and would be late to notice that the listener is back.
+            if self.holding.valid_for().is_zero() {
+                self.holding.lost(NOT_RENEWED, None);
+            }
+            return;
+        }
         match self.holding.renewal.renew(&self.holding.app).await {
-            Renewed::Good if self.holding.granted => {
+            Renewed::Later if self.holding.app.is_cut_off() && !self.can_hold_out() => {
+                self.bye(Leave::CutOff);
+            }
+            Renewed::Later if !self.pace.owes_a_frame() => {}
+            Renewed::Good | Renewed::Later if self.holding.granted => {
                 let valid_for = self.holding.valid_for();
                 self.holding.send(Frame::Held { valid_for });
             }
-            Renewed::Good => self.look().await,
-            Renewed::Later => {}
+            Renewed::Good | Renewed::Later => self.look().await,
             Renewed::Lost(reason) => {
                 // The leader knew of the end before this node did: catch up, so that history tells how it came.
                 let app = &self.holding.app;
@@ -254,8 +283,15 @@ impl<H: Held> Stream<H> {
         self.holding.lost("timeout", None);
     }
 
-    fn bye(&mut self) {
-        self.holding.send(Frame::Bye);
+    /// Whether to stay at a node that is cut off. Not every holder can go elsewhere, and the cut may be mended: so it is sent
+    /// away only when half of its ttl is left.
+    fn can_hold_out(&self) -> bool {
+        let Holding { granted, renewal, .. } = &self.holding;
+        *granted && renewal.valid_for() > renewal.ttl / 2
+    }
+
+    fn bye(&mut self, why: Leave) {
+        self.holding.send(Frame::Bye(why));
         self.holding.end();
     }
 }

@@ -9,12 +9,14 @@ use coracle_raft::node::{Circumstance, Node, Watch};
 use coracle_store::{HistoryError, Revision, Selection, Store};
 use futures::FutureExt;
 
-use crate::rest::{Woken, shutting_down};
+use crate::rest::{Leave, Woken};
 use crate::soon::Soon;
 use crate::{Admitted, App, Caller, Fault};
 
 /// Changes and events looked at under one hold of the state's lock.
 const SCAN: usize = 2048;
+/// How many revisions ahead of the cluster a reader may wait on purpose.
+pub(crate) const AHEAD: u64 = 1000;
 
 /// How fresh the state has to be for a read.
 #[derive(Debug, Clone, Copy, Default)]
@@ -73,10 +75,36 @@ impl App {
             self.reach(revision, deadline).await?;
         }
         let too_old = |max: Span| self.node.staleness() > max.as_duration();
-        if !freshness.stale || freshness.max_stale.is_some_and(too_old) {
+        if !freshness.stale {
             self.barrier(deadline).await?;
+        } else if freshness.max_stale.is_some_and(too_old) {
+            self.barrier(deadline).await?;
+            self.node.was_fresh(caller.received);
         }
         Ok(())
+    }
+
+    /// Whether a position that a reader names lies beyond the `newest` of the whole cluster, and not only of this node.
+    /// Then the reader has it from another history: the cluster was made anew.
+    ///
+    /// # Errors
+    /// Nobody could be asked in time.
+    pub(crate) async fn is_foreign(
+        &self,
+        caller: &Caller,
+        position: u64,
+        newest: impl Fn(&Store) -> u64,
+    ) -> Result<bool, Fault> {
+        if position <= self.node.read(&newest) {
+            return Ok(false);
+        }
+        Box::pin(self.barrier(caller.deadline)).await?;
+        Ok(position > self.node.read(&newest))
+    }
+
+    /// Whether a reader stays though the node is cut off: it comes while that is so, and takes a state of any age.
+    pub(crate) fn stays(&self, freshness: Freshness) -> bool {
+        freshness.stale && freshness.max_stale.is_none() && self.is_cut_off()
     }
 
     /// What to wait on for a long poll; `None` if something has changed already.
@@ -93,11 +121,21 @@ impl App {
         let watch = self.node.watch(selection.clone());
         self.settle(caller, &selection, freshness).await?;
         let after = poll.after.unwrap_or_else(|| self.revision());
-        if touched_since(&self.node, &selection, after).await {
+        if self.is_foreign(caller, after.0, |store| store.revision().0 + AHEAD).await?
+            || touched_since(&self.node, &selection, after).await
+        {
             return Ok(None);
         }
         let (place, end) = (self.park()?, Instant::now() + jittered(poll.wait.as_duration()));
-        Ok(Some(Quiet { app: self.clone(), watch, selection, after, end, place }))
+        Ok(Some(Quiet {
+            app: self.clone(),
+            watch,
+            selection,
+            after,
+            end,
+            stays: self.stays(freshness),
+            place,
+        }))
     }
 
     /// Find something in the state: now, or at one of the changes within the selection until `end`. `None`: it was not found
@@ -147,7 +185,7 @@ impl App {
             match self.rest(watch.changed(), Some(end)).await {
                 Woken::Changed(_) => found = look().await,
                 Woken::Time => break,
-                Woken::Draining => return Err(shutting_down()),
+                Woken::Leave(why) => return Err(why.into()),
             }
         }
         Ok(found)
@@ -161,6 +199,8 @@ pub struct Quiet {
     selection: Selection,
     after: Revision,
     end: Instant,
+    /// See [`App::stays`].
+    stays: bool,
     place: Admitted,
 }
 
@@ -168,9 +208,9 @@ impl Quiet {
     /// Wait for a change or the end. True: something has changed. False: nothing did, up to and including the revision.
     ///
     /// # Errors
-    /// The node stops.
+    /// The node stops, or is cut off.
     pub async fn wait(self) -> Result<(bool, Revision), Fault> {
-        let Self { app, mut watch, selection, after, end, place } = self;
+        let Self { app, mut watch, selection, after, end, stays, place } = self;
         let changed = loop {
             match app.rest(watch.changed(), Some(end)).await {
                 Woken::Changed(revision) if revision > after => break true,
@@ -181,7 +221,8 @@ impl Quiet {
                     }
                 }
                 Woken::Time => break false,
-                Woken::Draining => return Err(shutting_down()),
+                Woken::Leave(Leave::CutOff) if stays => {}
+                Woken::Leave(why) => return Err(why.into()),
             }
         };
         drop(place);
@@ -189,7 +230,10 @@ impl Quiet {
             return Ok((true, app.revision()));
         }
         let (quiet, revision) = Box::pin(quiet_up_to(&app.node, &mut watch, app.deadline())).await?;
-        Ok((!quiet, revision))
+        // What the caller has from a revision that never came is not what is here.
+        let never_came =
+            after > revision && Box::pin(app.barrier(app.deadline())).await.is_ok() && after > app.revision();
+        Ok((!quiet || never_came, revision))
     }
 }
 

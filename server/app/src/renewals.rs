@@ -53,6 +53,8 @@ pub struct Renewal {
 
 /// The reason of a hold that ended because the leader says that its session has.
 pub const SESSION_EXPIRED: &str = "session_expired";
+/// The reason of a hold whose time ran out without a renewal.
+pub const NOT_RENEWED: &str = "not_renewed";
 
 /// What a try to renew has come to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,7 +95,7 @@ impl Renewal {
                 Renewed::Good
             }
             Err(RenewError::Expired) => Renewed::Lost(SESSION_EXPIRED),
-            Err(RenewError::Circumstance(_)) if Instant::now() >= self.until => Renewed::Lost("not_renewed"),
+            Err(RenewError::Circumstance(_)) if Instant::now() >= self.until => Renewed::Lost(NOT_RENEWED),
             Err(RenewError::Circumstance(_)) => {
                 self.next = Instant::now() + (self.ttl / 12).max(Duration::from_millis(100));
                 Renewed::Later

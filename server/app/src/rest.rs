@@ -4,7 +4,7 @@ use std::future::{Future, poll_fn};
 use std::task::Poll;
 use std::time::Instant;
 
-use coracle_api::Code;
+use coracle_api::{ByeReason, Code};
 use coracle_raft::node::{Node, Watch};
 use coracle_store::Selection;
 
@@ -16,12 +16,21 @@ pub enum Woken<T> {
     Changed(T),
     /// The moment has come.
     Time,
+    /// It is no use to wait at this node.
+    Leave(Leave),
+}
+
+/// Why a caller is sent to another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Leave {
     /// The node stops.
     Draining,
+    /// The node does not learn what happens in its cluster.
+    CutOff,
 }
 
 impl App {
-    /// Rest until something changes, a moment comes, or the node stops.
+    /// Rest until something changes, a moment comes, or the node stops or is cut off.
     pub async fn rest<T>(&self, change: impl Future<Output = T>, until: Option<Instant>) -> Woken<T> {
         let moment = async {
             match until {
@@ -31,8 +40,9 @@ impl App {
         };
         tokio::select! {
             biased;
-            () = self.drained() => Woken::Draining,
+            () = self.drained() => Woken::Leave(Leave::Draining),
             changed = change => Woken::Changed(changed),
+            () = self.node.cut_off() => Woken::Leave(Leave::CutOff),
             () = moment => Woken::Time,
         }
     }
@@ -67,8 +77,24 @@ impl Watches {
     }
 }
 
-/// How a wait is answered that the end of the node ended.
-#[must_use]
-pub fn shutting_down() -> Fault {
-    Fault::new(Code::ShuttingDown, "the node is shutting down; ask another node")
+/// How a wait is answered.
+impl From<Leave> for Fault {
+    fn from(why: Leave) -> Self {
+        match why {
+            Leave::Draining => Self::new(Code::ShuttingDown, "the node is shutting down; ask another node"),
+            Leave::CutOff => {
+                Self::new(Code::NoLeader, "the node is cut off from its cluster; ask another node")
+            }
+        }
+    }
+}
+
+/// How a stream ends.
+impl From<Leave> for ByeReason {
+    fn from(why: Leave) -> Self {
+        match why {
+            Leave::Draining => Self::Shutdown,
+            Leave::CutOff => Self::NoLeader,
+        }
+    }
 }

@@ -85,10 +85,10 @@ pub fn written(call: &Call, opening: Opening, session: SessionId, revision: Revi
 }
 
 fn held(call: &Call, opening: Opening, session: SessionId, revision: Revision, kept: Kept) -> Response {
-    let Opening { hold, sse, place } = opening;
+    let Opening { hold, reader, place } = opening;
     let opened = Opened { session, received: call.received, until: None };
     let stream = Stream::new(&call.edge, &call.plain(), hold, opened, place, kept);
-    holds::response(sse, revision, stream, body::taken)
+    holds::response(reader, revision, stream, body::taken)
 }
 
 /// A duration of the body, within its bounds if it is given.
@@ -150,10 +150,10 @@ pub async fn hold(mut call: Call) -> Answer {
     let expire_at_once = on_disconnect == Some(true);
     let after = call.query.number("after", 0..=u64::MAX)?.map(Revision);
     let hold = Hold { ttl: TTL_DEFAULT, expire_at_once };
-    let Opening { sse, place, .. } = holds::opening(&mut call, hold)?;
+    let Opening { reader, place, .. } = holds::opening(&mut call, hold)?;
     let caller = call.asks().await?;
     let stream = app::hold(&call.edge, caller, id, after, expire_at_once, place).await?;
-    Ok(holds::response(sse, stream.revision, stream.outcome, body::taken))
+    Ok(holds::response(reader, stream.revision, stream.outcome, body::taken))
 }
 
 /// `DELETE /v1/sessions/{id}`

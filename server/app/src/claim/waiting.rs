@@ -10,7 +10,7 @@ use super::make::NotMade;
 use super::{Claim, Claimed, Following, Missed, NO_SESSION, TurnOf};
 use crate::refusal::session_expired;
 use crate::renewals::{Renewal, Renewed};
-use crate::rest::{Woken, shutting_down};
+use crate::rest::Woken;
 use crate::soon::Soon;
 use crate::write::{Done, Undo, Withdrawal};
 use crate::{Admitted, App, Caller, Fault};
@@ -82,7 +82,7 @@ impl<C: Claim> Waiting<C> {
                         self.following.follow(&self.app);
                         break self.following.turn(&self.app);
                     }
-                    Woken::Draining => return Err(shutting_down()),
+                    Woken::Leave(why) => return Err(why.into()),
                     Woken::Time => {}
                 }
                 if let Some(renewal) = self.renewal.as_mut().filter(|renewal| renewal.is_due())
@@ -251,7 +251,7 @@ impl<C: Claim> Waiting<C> {
         if self.withdrawal.is_settled() || fault.effect == Effect::Unknown {
             return Err(fault);
         }
-        if self.withdrawal.stands() {
+        if self.withdrawal.stands() || self.app.is_cut_off() {
             return Err(fault.after_entry());
         }
         self.give_up(fault).await

@@ -8,7 +8,7 @@ use coracle_store::{
 
 use super::{Frame, Next, Source, Stage, Stream};
 use crate::look::{Many, aside};
-use crate::read::Freshness;
+use crate::read::{AHEAD, Freshness};
 use crate::refusal::compacted;
 use crate::{App, Caller, Fault};
 
@@ -63,6 +63,8 @@ pub struct Begin {
     pub snapshot: bool,
     /// If some of what happened behind `after` is kept no more: refuse, instead of telling the gap and showing what there is.
     pub no_gap: bool,
+    /// `after` may be a revision that is about to come. Otherwise one that the cluster has not reached is a gap.
+    pub ahead: bool,
 }
 
 /// See the module.
@@ -101,8 +103,15 @@ impl App {
         let place = self.open_stream()?;
         let watch = self.node.watch(scope.selection.clone());
         self.settle(caller, &scope.selection, freshness).await?;
-        let (revision, keys) = self.node.read(|store| (store.revision(), Keys::new(store, scope, begin)));
-        Ok((revision, Stream::new(self, keys?, watch, place)))
+        let (after, ahead) = (begin.after.unwrap_or_default(), if begin.ahead { AHEAD } else { 0 });
+        let is_foreign = self.is_foreign(caller, after.0, |store| store.revision().0 + ahead).await?;
+        let (revision, keys) =
+            self.node.read(|store| (store.revision(), Keys::new(store, scope, begin, is_foreign)));
+        let mut stream = Stream::new(self, keys?, watch, place, freshness);
+        if begin.after.is_none() && matches!(stream.source.at, At::Changes(_)) {
+            stream.stage = Stage::New(revision);
+        }
+        Ok((revision, stream))
     }
 }
 
@@ -127,9 +136,10 @@ impl Stream<Keys> {
 }
 
 impl Keys {
-    fn new(store: &Store, scope: Scope, begin: Begin) -> Result<Self, Fault> {
+    fn new(store: &Store, scope: Scope, begin: Begin, is_foreign: bool) -> Result<Self, Fault> {
         let now = store.revision();
         let gap = begin.after.and_then(|after| match store.changes_after(after) {
+            _ if is_foreign => Some((after, store.compact_revision())),
             Err(HistoryError::Compacted(oldest)) => Some((after, oldest)),
             // Behind a revision that is still to come there is nothing yet.
             Err(HistoryError::Future(_)) | Ok(_) => None,

@@ -9,7 +9,7 @@ use coracle_store::{Revision, View};
 
 use super::item::hands_out;
 use super::{config, fault, watching};
-use crate::rest::{Woken, shutting_down};
+use crate::rest::Woken;
 use crate::soon::Soon;
 use crate::{App, Caller, Fault};
 
@@ -70,8 +70,8 @@ pub async fn read_generation(
             if found.0.is_some() || Instant::now() >= end {
                 return Ok(found);
             }
-            if app.rest(watches.changed(), Some(end)).await == Woken::Draining {
-                return Err(shutting_down());
+            if let Woken::Leave(why) = app.rest(watches.changed(), Some(end)).await {
+                return Err(why.into());
             }
         }
     })))

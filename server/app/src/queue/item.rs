@@ -9,7 +9,7 @@ use coracle_store::{Revision, Selection, SessionId, View};
 
 use super::{config, fault, watching};
 use crate::hold::{Frame, Held, Hold, Holding, Opened, Stream, end_of};
-use crate::rest::{Woken, shutting_down};
+use crate::rest::Woken;
 use crate::soon::Soon;
 use crate::write::Done;
 use crate::{Admitted, App, Caller, Fault};
@@ -133,8 +133,8 @@ async fn turn(app: &App, queue: &str, id: MessageId, end: Instant) -> Result<Own
             _ if Instant::now() >= end => return Ok(own),
             Own::Filling(..) | Own::Released { .. } => {}
         }
-        if app.rest(watches.changed(), Some(end)).await == Woken::Draining {
-            return Err(shutting_down());
+        if let Woken::Leave(why) = app.rest(watches.changed(), Some(end)).await {
+            return Err(why.into());
         }
     }
 }

@@ -22,6 +22,8 @@ pub struct Messages {
     is_pattern: bool,
     /// Everything up to here was told, or is not for this stream.
     at: Position,
+    /// To be told first.
+    gap: Option<(u64, u64)>,
     /// The position up to which losses were told last, and the number of the newest loss then.
     told: u64,
     heard: u64,
@@ -51,15 +53,17 @@ pub async fn follow(
     // A table of current values is read from its beginning, unless somebody knows better.
     let is_table = bounds.is_some_and(|bounds| bounds.max_per_key.is_some());
     let begin = begin.unwrap_or(if is_table { Begin::First } else { Begin::New });
+    let (at, gap) = begin.find(app, caller, &subject).await?;
     let messages = Messages {
-        at: begin.place(app, &subject).await,
+        at,
+        gap,
         is_pattern: topic::is_pattern(&subject),
         subject,
         told: 0,
         heard: if begin.may_miss() { 0 } else { heard },
         backlog: false,
     };
-    Ok((revision, Stream::new(app, messages, watch, place)))
+    Ok((revision, Stream::new(app, messages, watch, place, freshness)))
 }
 
 impl Source for Messages {
@@ -69,6 +73,9 @@ impl Source for Messages {
     type Changes = Vec<topic::Found>;
 
     async fn look(&mut self, app: &App, is_live: bool) -> Next<Self::Items, Self::Changes> {
+        if let Some((from, to)) = self.gap.take() {
+            return Next::Frame(Frame::Gap { from, to });
+        }
         let (subject, at) = (&*self.subject, self.at);
         let reach = Reach { messages: BATCH, bytes: BATCH_BYTES, looks: LOOKS, whole: true };
         let (heard, lost, ahead, revision) = app.node.read(|store| {

@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use super::receive::{Answered, Ready, Receiving, Seen, line_of};
 use crate::app::draw_session;
 use crate::claim::{Blocker, Standing};
-use crate::hold::{Frame, Held, Hold, Holding, Opened, Stream, end_of};
+use crate::hold::{BEAT, Frame, Held, Hold, Holding, Opened, Stream, end_of};
 use crate::lines::First;
 use crate::rest::Watches;
 use crate::write::Done;
@@ -142,7 +142,7 @@ impl Consuming {
         holding.set_granted(false);
         // Other receivers come and go: only what is new is told, and that it is still so.
         let (behind, soon) = (consumer.map(|(_, since, _)| since), holding.ttl().as_duration() / 6);
-        if self.told.is_some_and(|(told, at)| told == behind && at.elapsed() < soon) {
+        if self.told.is_some_and(|(told, at)| told == behind && at.elapsed() < soon.min(BEAT)) {
             return;
         }
         self.told = Some((behind, Instant::now()));

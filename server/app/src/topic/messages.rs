@@ -7,7 +7,7 @@ use coracle_recipes::topic::{self, Found, Position, Reach};
 use coracle_store::{Revision, Store, Timestamp, View};
 
 use crate::read::Freshness;
-use crate::rest::{Woken, shutting_down};
+use crate::rest::Woken;
 use crate::soon::Soon;
 use crate::{App, Caller, Fault};
 
@@ -30,6 +30,24 @@ pub enum Begin {
 }
 
 impl Begin {
+    /// The place just before, and a gap if the reader names a position that the cluster never had: then it begins with
+    /// the first message that is kept.
+    pub(super) async fn find(
+        self,
+        app: &App,
+        caller: &Caller,
+        subject: &str,
+    ) -> Result<(Position, Option<(u64, u64)>), Fault> {
+        let newest = |store: &Store| position(subject, topic::newest(store.view(), subject));
+        if let Self::After(after) = self
+            && app.is_foreign(caller, after, newest).await?
+        {
+            let first = Self::First.place(app, subject).await;
+            return Ok((first, Some((after, position(subject, first)))));
+        }
+        Ok((self.place(app, subject).await, None))
+    }
+
     /// The place just before.
     pub(super) async fn place(self, app: &App, subject: &str) -> Position {
         let read =
@@ -109,8 +127,9 @@ pub async fn read(
     let what = topic::messages(&subject);
     let mut watch = app.node.watch(what.clone());
     app.settle(caller, &what, freshness).await?;
-    let after = begin.place(app, &subject).await;
+    let (after, gap) = begin.find(app, caller, &subject).await?;
     let mut page = Page::read(app, &subject, after, limit, begin.may_miss()).await;
+    page.gap = gap.or(page.gap);
     let Some(wait) = wait.filter(|wait| page.is_empty() && !wait.is_zero()) else {
         return Ok(Soon::Now(page));
     };
@@ -124,7 +143,7 @@ pub async fn read(
                     page = Box::pin(Page::read(&app, &subject, page.upto, limit, begin.may_miss())).await;
                 }
                 Woken::Time => break,
-                Woken::Draining => return Err(shutting_down()),
+                Woken::Leave(why) => return Err(why.into()),
             }
         }
         Ok(page)

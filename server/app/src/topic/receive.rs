@@ -16,7 +16,7 @@ use coracle_store::{Attach, Revision, SessionId, View};
 use crate::app::draw_session;
 use crate::refusal::session_expired;
 use crate::renewals::{Renewal, Renewed};
-use crate::rest::{Watches, Woken, shutting_down};
+use crate::rest::{Watches, Woken};
 use crate::soon::Soon;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
@@ -169,7 +169,7 @@ impl Receiving {
                 Woken::Time if Instant::now() >= end => return self.answer(answered).await,
                 // Boxed, here and below: what happens once in a while shall not make every wait larger.
                 Woken::Time => Box::pin(self.renew()).await?,
-                Woken::Draining => return Err(shutting_down()),
+                Woken::Leave(why) => return Err(why.into()),
             }
         };
         let mut watches = Watches::default();
@@ -194,8 +194,8 @@ impl Receiving {
                 }
                 Ready::No => {}
             }
-            if app.rest(watches.changed(), Some(self.alarm(end))).await == Woken::Draining {
-                return Err(shutting_down());
+            if let Woken::Leave(why) = app.rest(watches.changed(), Some(self.alarm(end))).await {
+                return Err(why.into());
             }
             Box::pin(self.renew()).await?;
             if Instant::now() >= end {

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use coracle_api::{Code, Problem, Span};
@@ -15,6 +15,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::ask::query::{self, Query};
 use crate::door::edge::Edge;
+use crate::door::link::Link;
 use crate::door::message::Request;
 use crate::door::unsent::TakenIn;
 use crate::say::problem::{Answer, Refused, bad_body, bad_query};
@@ -40,13 +41,20 @@ pub struct Peer {
     pub reached: Option<IpAddr>,
     /// The host of its first request that was for one of ours.
     pub host: OnceLock<Box<str>>,
+    pub link: Weak<Link>,
 }
 
 impl Peer {
     /// A client without a certificate.
     #[must_use]
     pub fn anonymous() -> Self {
-        Self { principal: Principal("anonymous".into()), secure: false, reached: None, host: OnceLock::new() }
+        Self {
+            principal: Principal("anonymous".into()),
+            secure: false,
+            reached: None,
+            host: OnceLock::new(),
+            link: Weak::new(),
+        }
     }
 }
 

@@ -3,14 +3,12 @@
 //! hyper's own header timer is not used: it would cost a timer a request and end idle connections after it. One look at
 //! all connections a moment does for slow heads, idle keep-alive and clients that stopped reading: [`Sweep`].
 
-use std::convert::Infallible;
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
+use std::task::Poll;
 use std::time::Duration;
 
-use coracle_api::{Code, PROBLEM_JSON, Problem};
 use coracle_raft::network::stream::Stream;
 use coracle_raft::network::tls::Acceptor;
 use coracle_store::Principal;
@@ -18,19 +16,20 @@ use http::header;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::ask::call::Peer;
-use crate::door::activity::{Activity, Open, Order, Sweep};
+use crate::door::activity::{Open, Order, Sweep};
 use crate::door::edge::Edge;
 use crate::door::front::{Ambiguous, Service};
+use crate::door::link::{Gone, Link, Pause};
 use crate::door::message::Request;
+use crate::door::watched::Watched;
 
 /// Head of a request, the request line included.
-const HEAD_BYTES: usize = 64 * 1024;
+pub(super) const HEAD_BYTES: usize = 64 * 1024;
 /// Requests at once on one HTTP/2 connection.
 const H2_STREAMS: u32 = 256;
 /// What the kernel takes of an answer before it can send it: else it takes 4 MiB for each client that does not read.
@@ -175,21 +174,23 @@ impl Connection {
         let principal = name.map_or_else(|| Peer::anonymous().principal, |name| Principal(name.into()));
         let reached = stream.tcp().local_addr().ok().map(|address| address.ip().to_canonical());
         let secure = self.acceptor.is_tls();
-        let peer = Arc::new(Peer { principal, secure, reached, host: OnceLock::new() });
+        let link = Link::new(stream, multiplexed);
+        let peer =
+            Arc::new(Peer { principal, secure, reached, host: OnceLock::new(), link: Arc::downgrade(&link) });
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let activity = self.sweep.watch(waker);
-        let (service, watched, unsent) = (self.service, activity.clone(), self.edge.unsent.clone());
+        let (service, watched, edge) = (self.service, activity.clone(), self.edge);
         let handler = hyper::service::service_fn(move |mut request: Request| {
-            let (service, peer, unsent) = (service.clone(), peer.clone(), unsent.clone());
+            let (service, peer, edge) = (service.clone(), peer.clone(), edge.clone());
             let open = Open::new(watched.clone(), request.version());
             if watched.take_head(request.headers().contains_key(header::TRANSFER_ENCODING)) {
                 request.extensions_mut().insert(Ambiguous);
             }
-            async move { Ok::<_, Infallible>(open.until_sent(service.answer(request, peer).await, &unsent)) }
+            async move { Ok::<_, Gone>(open.until_sent(service.answer(request, peer).await?, edge)) }
         });
-        let io = TokioIo::new(Watched { stream, activity: activity.clone(), instead: None });
+        let io = TokioIo::new(Watched::new(link.clone(), activity.clone()));
         let mut connection = pin!(self.servers[usize::from(multiplexed)].serve_connection(io, handler));
-        let mut finishing = false;
+        let (mut finishing, mut pause) = (false, Pause::default());
         let served = poll_fn(|context| {
             match activity.ordered() {
                 Order::GoOn => {}
@@ -200,7 +201,10 @@ impl Connection {
                 }
                 Order::Close => return Poll::Ready(Ok(())),
             }
-            connection.as_mut().poll(context)
+            match connection.as_mut().poll(context) {
+                Poll::Pending => link.poll_closed(context, &mut pause).map(Ok),
+                ended @ Poll::Ready(_) => ended,
+            }
         })
         .await;
         if let Err(error) = served {
@@ -229,147 +233,5 @@ async fn speaks_h2(stream: &Stream) -> std::io::Result<bool> {
             return Ok(true);
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
-/// The stream below, with an eye on what moves.
-struct Watched {
-    stream: Stream,
-    activity: Arc<Activity>,
-    /// What is written in place of hyper's own bare refusal of a head it could not read, and how far it has got.
-    instead: Option<(Vec<u8>, usize)>,
-}
-
-/// The problem to send where hyper refuses a head with an empty body; `None` for everything else it writes.
-fn refusal(written: &[u8]) -> Option<Vec<u8>> {
-    if written.len() > 256 || !written.starts_with(b"HTTP/1.1 4") || !written.ends_with(b"\r\n\r\n") {
-        return None;
-    }
-    let head = std::str::from_utf8(written).ok()?;
-    if !head.contains("content-length: 0\r\n") || head.contains("coracle-") {
-        return None;
-    }
-    let status: u16 = head.get(9..12)?.parse().ok()?;
-    let mut problem = match status {
-        414 | 431 => Problem::new(Code::TooLarge, "the head of the request is over a limit limit=head_bytes")
-            .with("limit", "head_bytes")
-            .with("max", HEAD_BYTES),
-        _ => Problem::new(Code::InvalidArgument, "the head of the request is not HTTP as it is taken here"),
-    };
-    problem.status = status;
-    let body = serde_json::to_string(&problem).ok()?;
-    let head =
-        head.trim_end().replace("content-length: 0\r\n", &format!("content-length: {}\r\n", body.len()));
-    Some(format!("{head}\r\ncontent-type: {PROBLEM_JSON}\r\n\r\n{body}").into_bytes())
-}
-
-impl Watched {
-    /// Write the substitute for `written`, if there is one; `None` to write it as it is.
-    fn substitute(
-        &mut self,
-        context: &mut Context<'_>,
-        written: &[u8],
-    ) -> Option<Poll<std::io::Result<usize>>> {
-        if self.instead.is_none() {
-            // Only between requests: while one is answered the bytes are ours.
-            if self.activity.answering() || !written.starts_with(b"HTTP/1.1 4") {
-                return None;
-            }
-            self.instead = Some((refusal(written)?, 0));
-        }
-        let (bytes, done) = self.instead.as_mut()?;
-        while *done < bytes.len() {
-            match Pin::new(&mut self.stream).poll_write(context, &bytes[*done..]) {
-                Poll::Ready(Ok(0)) => return Some(Poll::Ready(Err(std::io::ErrorKind::WriteZero.into()))),
-                Poll::Ready(Ok(count)) => *done += count,
-                Poll::Ready(Err(error)) => return Some(Poll::Ready(Err(error))),
-                Poll::Pending => return Some(Poll::Pending),
-            }
-        }
-        self.instead = None;
-        Some(Poll::Ready(Ok(written.len())))
-    }
-}
-
-impl AsyncRead for Watched {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<std::io::Result<()>> {
-        let before = buf.filled().len();
-        let poll = Pin::new(&mut self.stream).poll_read(context, buf);
-        if poll.is_ready() {
-            self.activity.came(&buf.filled()[before..], HEAD_BYTES);
-        }
-        poll
-    }
-}
-
-impl AsyncWrite for Watched {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<std::io::Result<usize>> {
-        if let Some(poll) = self.substitute(context, buf) {
-            return poll;
-        }
-        let poll = Pin::new(&mut self.stream).poll_write(context, buf);
-        self.activity.wrote(poll.is_ready());
-        poll
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bufs: &[std::io::IoSlice<'_>],
-    ) -> Poll<std::io::Result<usize>> {
-        if let Some(first) = bufs.iter().find(|buf| !buf.is_empty())
-            && let Some(poll) = self.substitute(context, first)
-        {
-            return poll;
-        }
-        let poll = Pin::new(&mut self.stream).poll_write_vectored(context, bufs);
-        self.activity.wrote(poll.is_ready());
-        poll
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bare_refusals_become_problems_and_nothing_else_does() {
-        let bare = b"HTTP/1.1 431 Request Header Fields Too Large\r\nconnection: close\r\ncontent-length: 0\r\ndate: x\r\n\r\n";
-        let text = String::from_utf8(refusal(bare).unwrap()).unwrap();
-        let (head, body) = text.split_once("\r\n\r\n").unwrap();
-        assert!(
-            head.starts_with("HTTP/1.1 431 ") && head.contains(&format!("content-length: {}", body.len())),
-            "{head}"
-        );
-        assert!(head.contains("content-type: application/problem+json"), "{head}");
-        assert_eq!(Problem::parse(431, body.as_bytes()).code, Code::TooLarge);
-        for ours in [
-            &b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\ncoracle-member: 1\r\n\r\n"[..],
-            b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n",
-            b"HTTP/1.1 400 Bad Request\r\ncontent-length: 3\r\n\r\nbad",
-            b"",
-        ] {
-            assert!(refusal(ours).is_none());
-        }
     }
 }

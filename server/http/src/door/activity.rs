@@ -15,8 +15,9 @@ use coracle_host::Config;
 use futures::Stream;
 use http::{HeaderValue, Version, header};
 
+use crate::door::edge::Edge;
 use crate::door::message::{Body, Response};
-use crate::door::unsent::{Rest, SMALL, Unsent};
+use crate::door::unsent::{Rest, SMALL};
 
 /// Longest time between two looks, and shortest.
 const PERIOD: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
@@ -218,17 +219,20 @@ impl Open {
     }
 
     /// A streamed answer is open until its body is dropped, any other until it is made. What is large of either waits in
-    /// `unsent` for its reader.
-    pub fn until_sent(self, mut response: Response, unsent: &Arc<Unsent>) -> Response {
-        let unsent = unsent.clone();
+    /// [`crate::door::unsent`] for its reader.
+    pub fn until_sent(self, mut response: Response, edge: Edge) -> Response {
+        // HTTP/2 has no such header: there it takes a GOAWAY.
+        if !response.status().is_success() && response.headers().contains_key(header::CONNECTION) {
+            self.0.order(Order::Finish);
+        }
         let body = match std::mem::take(response.body_mut()) {
             Body::Streamed(frames) => {
                 let frames = frames.into_data_stream();
                 Body::Streamed(axum::body::Body::from_stream(Sent {
                     frames,
                     rest: None,
-                    unsent,
-                    _open: Some(self),
+                    edge,
+                    open: Some(self),
                 }))
             }
             // A stored value is there anyway, whoever reads it.
@@ -237,8 +241,8 @@ impl Open {
                     .headers_mut()
                     .entry(header::CONTENT_LENGTH)
                     .or_insert(HeaderValue::from(bytes.len()));
-                let (frames, rest) = (futures::stream::empty(), Some(unsent.keep(bytes, 0)));
-                Body::Streamed(axum::body::Body::from_stream(Sent { frames, rest, unsent, _open: None }))
+                let (frames, rest) = (futures::stream::empty(), Some(edge.unsent.keep(bytes, 0)));
+                Body::Streamed(axum::body::Body::from_stream(Sent { frames, rest, edge, open: None }))
             }
             small => small,
         };
@@ -259,8 +263,8 @@ struct Sent<S> {
     frames: S,
     /// Of a large one.
     rest: Option<Rest>,
-    unsent: Arc<Unsent>,
-    _open: Option<Open>,
+    edge: Edge,
+    open: Option<Open>,
 }
 
 impl<S: Stream<Item = Result<Bytes, axum::Error>> + Unpin> Stream for Sent<S> {
@@ -273,7 +277,16 @@ impl<S: Stream<Item = Result<Bytes, axum::Error>> + Unpin> Stream for Sent<S> {
             }
             self.rest = None;
             match ready!(Pin::new(&mut self.frames).poll_next(context)) {
-                Some(Ok(frames)) if frames.len() > SMALL => self.rest = Some(self.unsent.keep(frames, 0)),
+                Some(Ok(frames)) if frames.len() > SMALL => {
+                    self.rest = Some(self.edge.unsent.keep(frames, 0));
+                }
+                None if self.edge.is_cut_off() => {
+                    // Its reader goes on elsewhere, and only a new connection gets there through a balancer.
+                    if let Some(Open(activity)) = &self.open {
+                        activity.order(Order::Finish);
+                    }
+                    return Poll::Ready(None);
+                }
                 other => return Poll::Ready(other),
             }
         }

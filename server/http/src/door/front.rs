@@ -1,11 +1,12 @@
 //! ① ⑦ The front door: what every request passes on its way in, and every answer on its way out.
 
+use std::any::Any;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use coracle_api::{Code, PROBLEM_JSON, Problem};
+use coracle_api::{Code, PROBLEM_JSON, Problem, Retry};
 use coracle_app::Admitted;
 use futures::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, Version, header};
@@ -14,6 +15,7 @@ use http_body::Body as _;
 use crate::ask::body;
 use crate::ask::call::{Call, Peer};
 use crate::door::edge::Edge;
+use crate::door::link::{Gone, Link, while_there};
 use crate::door::message::{Body, Request, Response};
 use crate::routes::router::{self, Handled};
 use crate::say::problem::{Answer, Carried, Refused, retry_after};
@@ -36,17 +38,26 @@ impl Service {
         Self(edge)
     }
 
-    /// Answer one request. Never fails, never panics: a panic of a handler is answered with `internal`.
-    pub async fn answer(self, request: Request, peer: Arc<Peer>) -> Response {
+    /// Answer one request. Never panics: a panic of a handler is answered with `internal`.
+    ///
+    /// # Errors
+    /// Its caller is gone.
+    pub async fn answer(self, request: Request, peer: Arc<Peer>) -> Result<Response, Gone> {
         let started = Instant::now();
         let Self(edge) = self;
         let id = RequestId::next();
         let method = request.method().clone();
         let ambiguous = request.extensions().get::<Ambiguous>().is_some();
+        // Only by POST does a caller take what others may want.
+        let link = (method == Method::POST).then(|| peer.link.clone());
+        let has_left = |link: &Weak<Link>| link.upgrade().is_none_or(|link| link.was_closed());
+        if link.as_ref().is_some_and(has_left) && !frees(&method, request.uri().path()) {
+            return Err(Gone);
+        }
         let admitted = edge.admit(|| frees(&method, request.uri().path()));
         let (route, mut response) = if let Some(admitted) = admitted {
             let (route, handled) = handled(&edge, request, peer, admitted);
-            (route, answered(&edge, &id, handled).await)
+            (route, answered(&edge, &id, handled, link).await?)
         } else {
             // Before anything is looked at: when there is too much to do, this is what there is most of. In a box,
             // because hyper keeps the place of what answers for as long as a connection lives.
@@ -72,7 +83,7 @@ impl Service {
             headers.insert(REQUEST_ID, value);
         }
         edge.metrics.answered(route, &method, response.status(), started.elapsed());
-        response
+        Ok(response)
     }
 }
 
@@ -89,28 +100,39 @@ fn handled(edge: &Edge, request: Request, peer: Arc<Peer>, admitted: Admitted) -
     (route, handled.unwrap_or_else(|refused| Box::pin(std::future::ready(Err(refused)))))
 }
 
-async fn answered(edge: &Edge, id: &RequestId, handled: Handled) -> Response {
+/// With a `link`, a wait goes on only while the caller is at its other end.
+async fn answered(
+    edge: &Edge,
+    id: &RequestId,
+    handled: Handled,
+    link: Option<Weak<Link>>,
+) -> Result<Response, Gone> {
     let mut response = sound(id, handled).await;
     // What handled the request is gone by now: one that waits keeps only what its answer needs.
     while let Some(pending) = respond::pending(&mut response) {
-        response = sound(id, pending).await;
+        let wait = sound(id, pending);
+        response = match &link {
+            Some(link) => while_there(link.clone(), wait).await?,
+            None => wait.await,
+        };
     }
-    match response.extensions_mut().remove::<Carried>() {
+    Ok(match response.extensions_mut().remove::<Carried>() {
         Some(Carried(problem)) => written(edge, *problem, id),
         None => response,
-    }
+    })
 }
 
 /// The response, whatever happens.
-async fn sound(id: &RequestId, answer: Handled) -> Response {
-    let answered = AssertUnwindSafe(answer).catch_unwind().await.unwrap_or_else(|panic| {
+fn sound(id: &RequestId, answer: Handled) -> impl Future<Output = Response> + Unpin {
+    let panicked = move |panic: Box<dyn Any + Send>| {
         let message =
             panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
         tracing::error!(request = %id, panic = message.unwrap_or("unknown"), "a request handler panicked");
         let detail = "an unexpected error; it is in the log of this node";
         Err(Problem::new(Code::Internal, detail).into())
-    });
-    answered.unwrap_or_else(Refused::into_response)
+    };
+    let answered = AssertUnwindSafe(answer).catch_unwind();
+    answered.map(move |answered| answered.unwrap_or_else(panicked).unwrap_or_else(Refused::into_response))
 }
 
 /// The answer to HEAD: as to GET, with the length of what is not sent.
@@ -219,6 +241,15 @@ fn written(edge: &Edge, mut problem: Problem, id: &RequestId) -> Response {
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
     headers.insert(REVISION, respond::number(problem.revision.unwrap_or_default()));
+    let sends_away = match problem.code {
+        // A sound node says these, too: of a revision that does not exist, of a slow disk.
+        Code::NotReady | Code::CommitTimeout => edge.is_cut_off(),
+        _ => problem.retry == Retry::OtherNode,
+    };
+    // Behind a balancer only a new connection leads to another node.
+    if sends_away {
+        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
     if let Some(after) = retry_after(problem.code) {
         headers.insert(header::RETRY_AFTER, HeaderValue::from(after.as_secs()));
     }

@@ -96,7 +96,7 @@ pub async fn answer<C: Said>(mut call: Call, asked: Asked, body: &[u8], claim: C
         let told = |frames: &mut Frames, (grant, valid_for): (C::Grant, Span)| {
             C::acquired(frames, &grant, valid_for);
         };
-        return Ok(holds::response(opening.sse, stream.revision, stream.outcome, told));
+        return Ok(holds::response(opening.reader, stream.revision, stream.outcome, told));
     }
     let soon = app.claim(caller, patience, claim).await?;
     Ok(respond::soon(soon, move |done: Done<Claimed<C>>| {

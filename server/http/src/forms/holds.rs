@@ -1,6 +1,9 @@
 //! ⑦ `hold=true`: what lives as long as its connection, as frames. The same on every family.
 
-use coracle_api::{self as api, ByeReason, HoldFrame};
+use std::sync::Weak;
+use std::time::Duration;
+
+use coracle_api::{self as api, HoldFrame};
 use coracle_app::Admitted;
 use coracle_app::claim::Standing;
 use coracle_app::hold::{Frame, Held, Hold, Stream};
@@ -8,6 +11,7 @@ use coracle_store::{Revision, SessionId};
 
 use crate::ask::call::Call;
 use crate::ask::read::Format;
+use crate::door::link::{Link, Presence};
 use crate::door::message::Response;
 use crate::say::frame::{self, Frames};
 use crate::say::problem::{Answer, Refused, bad_query};
@@ -16,14 +20,23 @@ use crate::say::wire;
 /// A stream that shall begin once its claim is made: its place and its form are settled before anything is proposed.
 pub struct Opening {
     pub hold: Hold,
-    pub sse: bool,
+    pub reader: Reader,
     pub place: Admitted,
+}
+
+/// Who reads the stream, and in which form.
+pub struct Reader {
+    sse: bool,
+    link: Weak<Link>,
+    idle_timeout: Duration,
 }
 
 /// Settle what can be settled before the claim.
 pub fn opening(call: &mut Call, hold: Hold) -> Answer<Opening> {
     let format = call.format(&[("ndjson", Format::Ndjson), ("sse", Format::Sse)])?;
-    Ok(Opening { hold, sse: format == Some(Format::Sse), place: call.edge.open_stream()? })
+    let idle_timeout = call.edge.config.idle_timeout.as_duration();
+    let reader = Reader { sse: format == Some(Format::Sse), link: call.peer.link.clone(), idle_timeout };
+    Ok(Opening { hold, reader, place: call.edge.open_stream()? })
 }
 
 /// The same for a stream of deliveries.
@@ -40,11 +53,13 @@ pub fn deliveries(call: &mut Call, hold: Option<Hold>, raw: bool, acks: bool) ->
 
 /// The stream as an answer; `own` writes what only this kind of it tells.
 pub fn response<H: Held>(
-    sse: bool,
+    reader: Reader,
     revision: Revision,
-    stream: Stream<H>,
+    mut stream: Stream<H>,
     own: impl Fn(&mut Frames, H::News) + Send + Copy + 'static,
 ) -> Response {
+    let Reader { sse, link, idle_timeout } = reader;
+    stream.set_listener(Presence::holding(link, stream.ttl().as_duration(), idle_timeout));
     let session = stream.session();
     let frames =
         futures::stream::unfold((stream, Frames::new(sse)), move |(mut stream, mut frames)| async move {
@@ -78,7 +93,7 @@ fn write<T>(frames: &mut Frames, session: SessionId, told: Frame<T>, own: impl F
             ("overdue", HoldFrame::Overdue { since: api::Instant::from_unix_ms(since.0) })
         }
         Frame::Lost { reason, detail } => ("lost", HoldFrame::Lost { reason, detail }),
-        Frame::Bye => ("bye", HoldFrame::Bye { reason: ByeReason::Shutdown }),
+        Frame::Bye(why) => ("bye", HoldFrame::Bye { reason: why.into() }),
     };
     frames.object(kind, &frame);
 }

@@ -58,9 +58,12 @@ pub fn parameters(call: &mut Call) -> Answer<Watching> {
         crate::ask::query::number(text.as_bytes(), &(0..=u64::MAX))
             .ok_or_else(|| bad_query("after", "a revision"))
     });
+    let (after, snapshot) = (after.transpose()?.map(Revision), call.query.flag("initial")?.unwrap_or(true));
     let begin = Begin {
-        after: after.transpose()?.map(Revision),
-        snapshot: call.query.flag("initial")?.unwrap_or(true),
+        after,
+        snapshot,
+        // A browser names what it has seen, never what it expects.
+        ahead: !snapshot && !call.headers.contains_key(crate::ask::call::LAST_EVENT_ID),
         no_gap: call.query.word("on_gap", &[("snapshot", false), ("error", true)])?.unwrap_or(false),
     };
     Ok(Watching { begin, stream: Asked::of(call)? })

@@ -57,7 +57,7 @@ pub async fn receive(mut call: Call) -> Answer {
             let (session, items) = (wire::session(session), Deliveries::OfQueue(body::deliveries(&received)));
             frames.object("delivered", &HoldFrame::Delivered { session, items, gap: None });
         };
-        return Ok(holds::response(opening.sse, stream.revision, stream.outcome, told));
+        return Ok(holds::response(opening.reader, stream.revision, stream.outcome, told));
     }
     let patience = Patience { attach, private, wait, keep: false };
     let soon = match app::receive(&call.edge, caller, patience, queue, terms, acks.clone()).await {

@@ -64,12 +64,12 @@ pub async fn send(mut call: Call) -> Answer {
     let caller = call.caller(&bytes)?;
     let wanted = Send { queue: name.as_str().into(), messages: vec![message], attach };
     if let Some(opening) = opening {
-        let holds::Opening { hold, sse, place } = opening;
+        let holds::Opening { hold, reader, place } = opening;
         let done = Box::pin(app::hold_item(&call.edge, caller, hold, place, wanted)).await?;
         let (revision, replayed) = (done.revision, done.replayed);
         return Ok(match done.outcome {
             HeldOrNot::Held(stream) => {
-                holds::response(sse, revision, *stream, |frames, item| released(frames, &item))
+                holds::response(reader, revision, *stream, |frames, item| released(frames, &item))
             }
             HeldOrNot::Not(outcome) => answer(&name, &Done { revision, replayed, outcome }),
         });

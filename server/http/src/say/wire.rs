@@ -3,6 +3,7 @@
 use coracle_api as api;
 use coracle_app::WaitsFor;
 use coracle_app::claim::Blocker;
+use coracle_app::rest::Leave;
 use coracle_recipes::lock::Mode;
 use coracle_store::{Cause, Millis, Session, SessionId};
 
@@ -40,6 +41,14 @@ pub fn cause(cause: Cause) -> Option<&'static str> {
         Cause::SessionExpired => Some("session_expired"),
         Cause::SessionClosed => Some("session_closed"),
         Cause::Broken => Some("broken"),
+    }
+}
+
+/// The reason of a `bye`.
+pub fn leave(why: Leave) -> &'static str {
+    match why {
+        Leave::Draining => "shutdown",
+        Leave::CutOff => "no_leader",
     }
 }
 

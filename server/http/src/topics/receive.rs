@@ -36,7 +36,7 @@ pub async fn receive(mut call: Call) -> Answer {
     let visibility = visibility.map(|it| Millis(it.as_millis()));
     let receive = Receive { from, attach, max: max.unwrap_or(1), visibility, acks: receipts, ack };
     if let Some(opening) = opening {
-        let Opening { hold, sse, place } = opening;
+        let Opening { hold, reader, place } = opening;
         let done = app::hold(&call.edge, caller, hold, place, receive, wait).await?;
         let session = wire::session(done.outcome.session());
         let delivered = move |frames: &mut Frames, got: Received| {
@@ -44,7 +44,7 @@ pub async fn receive(mut call: Call) -> Answer {
             let frame = HoldFrame::Delivered { session, items, gap: body::gap(got.gap) };
             frames.object("delivered", &frame);
         };
-        return Ok(holds::response(sse, done.revision, done.outcome, delivered));
+        return Ok(holds::response(reader, done.revision, done.outcome, delivered));
     }
     let soon = app::receive(&call.edge, caller, receive, wait.unwrap_or_default()).await?;
     Ok(respond::soon(soon, move |done: Done<Handed>| {

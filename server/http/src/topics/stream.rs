@@ -13,8 +13,8 @@ use crate::ask::call::Call;
 use crate::door::edge::Edge;
 use crate::forms::watch::Asked;
 use crate::say::frame::{self, Frames};
-use crate::say::json;
 use crate::say::problem::Answer;
+use crate::say::{json, wire};
 
 /// Messages put into words before others of this thread have their turn.
 const AT_ONCE: usize = 64;
@@ -79,7 +79,7 @@ impl Feed {
                     self.edge.metrics.lagged.inc();
                     self.end("lagged", None, after);
                 }
-                Frame::Bye { after } => self.end("bye", Some("shutdown"), after),
+                Frame::Bye { why, after } => self.end("bye", Some(wire::leave(why)), after),
             }
         }
         self.quiet = Instant::now() + self.heartbeat;

@@ -106,3 +106,12 @@ async fn a_change_is_not_missed_behind_one_that_was_known_when_the_wait_began() 
     let changed = put(&mut client, "app/color").await;
     assert_eq!(quiet.wait().await.unwrap(), (true, Revision(changed)));
 }
+
+#[tokio::test]
+async fn a_stream_from_now_begins_with_synced_whatever_happens_before_it_is_read() {
+    let running = start(|_| {}).await;
+    let (at, mut stream) = follow(&running, Snapshot::Records, Begin::default()).await;
+    put(&mut Client::connect(running.address).await, "app/color").await;
+    assert!(matches!(stream.next(Instant::now()).await, Some(Frame::Synced { after, .. }) if after == at.0));
+    assert!(matches!(stream.next(Instant::now()).await, Some(Frame::Changes(_))));
+}

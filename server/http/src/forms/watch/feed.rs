@@ -14,8 +14,8 @@ use super::{Asked, Told};
 use crate::door::edge::Edge;
 use crate::door::unsent::{Rest, SMALL, TooSlow};
 use crate::say::frame::Frames;
-use crate::say::json;
 use crate::say::made::{Kind, What};
+use crate::say::{json, wire};
 
 /// See the module.
 pub struct Feed {
@@ -138,7 +138,7 @@ impl Feed {
                 self.edge.metrics.lagged.inc();
                 self.mark("lagged", Revision(after));
             }
-            Frame::Bye { after } => self.frames.bye("shutdown", Some(Revision(after))),
+            Frame::Bye { why, after } => self.frames.bye(wire::leave(why), Some(Revision(after))),
         }
     }
 

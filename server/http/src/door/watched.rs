@@ -1,0 +1,158 @@
+//! ① ⑦ The bytes of a connection, as hyper reads and writes them.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use coracle_api::{Code, PROBLEM_JSON, Problem};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::door::accept::HEAD_BYTES;
+use crate::door::activity::Activity;
+use crate::door::link::Link;
+
+/// The stream below, with an eye on what moves.
+pub struct Watched {
+    link: Arc<Link>,
+    activity: Arc<Activity>,
+    /// What is written in place of hyper's own bare refusal of a head it could not read, and how far it has got.
+    instead: Option<(Vec<u8>, usize)>,
+}
+
+/// The problem to send where hyper refuses a head with an empty body; `None` for everything else it writes.
+fn refusal(written: &[u8]) -> Option<Vec<u8>> {
+    if written.len() > 256 || !written.starts_with(b"HTTP/1.1 4") || !written.ends_with(b"\r\n\r\n") {
+        return None;
+    }
+    let head = std::str::from_utf8(written).ok()?;
+    if !head.contains("content-length: 0\r\n") || head.contains("coracle-") {
+        return None;
+    }
+    let status: u16 = head.get(9..12)?.parse().ok()?;
+    let mut problem = match status {
+        414 | 431 => Problem::new(Code::TooLarge, "the head of the request is over a limit limit=head_bytes")
+            .with("limit", "head_bytes")
+            .with("max", HEAD_BYTES),
+        _ => Problem::new(Code::InvalidArgument, "the head of the request is not HTTP as it is taken here"),
+    };
+    problem.status = status;
+    let body = serde_json::to_string(&problem).ok()?;
+    let head =
+        head.trim_end().replace("content-length: 0\r\n", &format!("content-length: {}\r\n", body.len()));
+    Some(format!("{head}\r\ncontent-type: {PROBLEM_JSON}\r\n\r\n{body}").into_bytes())
+}
+
+impl Watched {
+    pub fn new(link: Arc<Link>, activity: Arc<Activity>) -> Self {
+        Self { link, activity, instead: None }
+    }
+
+    /// Write the substitute for `written`, if there is one; `None` to write it as it is.
+    fn substitute(
+        &mut self,
+        context: &mut Context<'_>,
+        written: &[u8],
+    ) -> Option<Poll<std::io::Result<usize>>> {
+        if self.instead.is_none() {
+            // Only between requests: while one is answered the bytes are ours.
+            if self.activity.answering() || !written.starts_with(b"HTTP/1.1 4") {
+                return None;
+            }
+            self.instead = Some((refusal(written)?, 0));
+        }
+        let (bytes, done) = self.instead.as_mut()?;
+        while *done < bytes.len() {
+            match Pin::new(&mut *self.link.stream()).poll_write(context, &bytes[*done..]) {
+                Poll::Ready(Ok(0)) => return Some(Poll::Ready(Err(std::io::ErrorKind::WriteZero.into()))),
+                Poll::Ready(Ok(count)) => *done += count,
+                Poll::Ready(Err(error)) => return Some(Poll::Ready(Err(error))),
+                Poll::Pending => return Some(Poll::Pending),
+            }
+        }
+        self.instead = None;
+        Some(Poll::Ready(Ok(written.len())))
+    }
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<std::io::Result<()>> {
+        let before = buf.filled().len();
+        let poll = Pin::new(&mut *self.link.stream()).poll_read(context, buf);
+        if poll.is_ready() {
+            self.activity.came(&buf.filled()[before..], HEAD_BYTES);
+        }
+        poll
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<std::io::Result<usize>> {
+        if let Some(poll) = self.substitute(context, buf) {
+            return poll;
+        }
+        let poll = Pin::new(&mut *self.link.stream()).poll_write(context, buf);
+        self.activity.wrote(poll.is_ready());
+        poll
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bufs: &[std::io::IoSlice<'_>],
+    ) -> Poll<std::io::Result<usize>> {
+        if let Some(first) = bufs.iter().find(|buf| !buf.is_empty())
+            && let Some(poll) = self.substitute(context, first)
+        {
+            return poll;
+        }
+        let poll = Pin::new(&mut *self.link.stream()).poll_write_vectored(context, bufs);
+        self.activity.wrote(poll.is_ready());
+        poll
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.link.stream().is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut *self.link.stream()).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut *self.link.stream()).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bare_refusals_become_problems_and_nothing_else_does() {
+        let bare = b"HTTP/1.1 431 Request Header Fields Too Large\r\nconnection: close\r\ncontent-length: 0\r\ndate: x\r\n\r\n";
+        let text = String::from_utf8(refusal(bare).unwrap()).unwrap();
+        let (head, body) = text.split_once("\r\n\r\n").unwrap();
+        assert!(
+            head.starts_with("HTTP/1.1 431 ") && head.contains(&format!("content-length: {}", body.len())),
+            "{head}"
+        );
+        assert!(head.contains("content-type: application/problem+json"), "{head}");
+        assert_eq!(Problem::parse(431, body.as_bytes()).code, Code::TooLarge);
+        for ours in [
+            &b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\ncoracle-member: 1\r\n\r\n"[..],
+            b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n",
+            b"HTTP/1.1 400 Bad Request\r\ncontent-length: 3\r\n\r\nbad",
+            b"",
+        ] {
+            assert!(refusal(ours).is_none());
+        }
+    }
+}

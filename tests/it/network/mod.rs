@@ -1,0 +1,75 @@
+//! What lies between callers and nodes, and between nodes: cables, balancers, proxies.
+
+mod clients;
+mod gone;
+mod partition;
+
+use coracle_client::{Coracle, TlsOptions};
+use coracle_tests::certificates::Authority;
+use coracle_tests::cluster::Cluster;
+use coracle_tests::http::Http;
+use coracle_tests::wait::{self, PATIENCE};
+
+/// How callers talk to nodes.
+enum Protocol {
+    Http1,
+    Http2OverTls(Box<Authority>),
+}
+
+impl Protocol {
+    /// Start the nodes of a cluster that is prepared.
+    async fn start(cluster: &mut Cluster, is_secure: bool) -> Self {
+        let authority = is_secure.then(|| Box::new(Authority::new(&cluster.folder().join("ca"), "ours")));
+        let protocol = authority.map_or(Self::Http1, Self::Http2OverTls);
+        for node in &mut cluster.nodes {
+            if let Self::Http2OverTls(authority) = &protocol {
+                let identity = authority.issue(&node.name);
+                node.add(&["--tls-cert", &identity.certificate.to_string_lossy()]);
+                node.add(&["--tls-key", &identity.key.to_string_lossy()]);
+            }
+            node.set_http(protocol.http(&node.address()));
+            node.start();
+        }
+        cluster.ready().await;
+        protocol
+    }
+
+    fn http(&self, address: &str) -> Http {
+        let Self::Http2OverTls(authority) = self else { return Http::new(&format!("http://{address}")) };
+        let root = reqwest::Certificate::from_pem(&std::fs::read(authority.file()).unwrap()).unwrap();
+        Http::with(&format!("https://{address}"), |builder| {
+            builder.tls_certs_only([root]).http2_prior_knowledge()
+        })
+    }
+
+    fn client(&self, address: &str) -> Coracle {
+        let (scheme, ca_file) = match self {
+            Self::Http1 => ("http", None),
+            Self::Http2OverTls(authority) => ("https", Some(authority.file())),
+        };
+        let builder = Coracle::builder().endpoints([format!("{scheme}://{address}")]);
+        builder.tls(TlsOptions { ca_file, ..TlsOptions::default() }).build().unwrap()
+    }
+}
+
+/// Wait until so many requests wait at a node.
+async fn waiters(http: &Http, count: usize) {
+    wait::until(&format!("{count} requests wait"), PATIENCE, || async {
+        let metrics = http.get("/metrics").send().await?.text();
+        let line =
+            metrics.lines().find(|line| line.starts_with("coracle_parked_requests ")).unwrap_or_default();
+        anyhow::ensure!(line.ends_with(&format!(" {count}")), "{line}");
+        Ok(())
+    })
+    .await;
+}
+
+/// Wait until a read is answered with a status.
+async fn becomes(http: &Http, path: &str, status: u16) {
+    wait::until(&format!("{path} is {status}"), PATIENCE, || async {
+        let reply = http.get(path).send().await?;
+        anyhow::ensure!(reply.status == status, "{reply:?}");
+        Ok(())
+    })
+    .await;
+}

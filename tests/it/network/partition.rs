@@ -1,0 +1,116 @@
+//! A node that is cut off from its peers while callers still reach it, and the others go on.
+
+use std::time::Duration;
+
+use coracle_client::Update;
+use coracle_tests::cluster::Cluster;
+use coracle_tests::forwarder::Forwarder;
+use coracle_tests::wait::PATIENCE;
+use futures::StreamExt;
+use reqwest::Method;
+
+use super::{Protocol, becomes, waiters};
+
+/// Where the greeting of a peer has the id of its sender.
+const SENDER: std::ops::Range<usize> = 39..47;
+
+/// Three nodes that reach each other through forwarders.
+struct Wired {
+    cluster: Cluster,
+    protocol: Protocol,
+    cables: Vec<Forwarder>,
+}
+
+impl Wired {
+    async fn start(is_secure: bool) -> Self {
+        let (mut cluster, mut cables, mut founders) = (Cluster::prepare(3), Vec::new(), Vec::new());
+        for node in &cluster.nodes {
+            let cable = Forwarder::to(node.peer_address()).await;
+            founders.push(format!("{}={}", node.name, cable.address));
+            cables.push(cable);
+        }
+        for (node, cable) in cluster.nodes.iter_mut().zip(&cables) {
+            node.clear_arguments();
+            node.add(&["--initial-cluster", &founders.join(","), "--advertise-peer", &cable.address]);
+        }
+        let protocol = Protocol::start(&mut cluster, is_secure).await;
+        Self { cluster, protocol, cables }
+    }
+
+    async fn cut_off(&self, alone: usize) {
+        let reply = self.cluster.nodes[alone].http().get("/livez").expect(200).await;
+        let id = reply.header("coracle-member").parse::<u64>().unwrap().to_le_bytes();
+        for (index, cable) in self.cables.iter().enumerate() {
+            cable.unplug(move |first| index == alone || first.get(SENDER) == Some(&id));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_is_cut_off_sends_everybody_away() {
+    let mut wired = Wired::start(false).await;
+    let alone = wired.cluster.leader().await;
+    let (http, other) = (wired.cluster.nodes[alone].http(), wired.cluster.nodes[(alone + 1) % 3].http());
+    http.put("/v1/kv/k", "old").expect(201).await;
+    let hold = || http.stream(Method::POST, "/v1/locks/l/acquire?hold=true&ttl=15s");
+    let mut streams = vec![hold().await.unwrap(), hold().await.unwrap()];
+    let session = streams[0].until("acquired", PATIENCE).await["session"].as_str().unwrap().to_owned();
+    for path in ["/v1/kv/k", "/v1/locks/l", "/v1/events", "/v1/topics/t/messages"] {
+        streams.push(http.watch(&format!("{path}?watch=true")).await);
+    }
+    let waits = [
+        http.get("/v1/kv/k?wait=10m"),
+        http.get("/v1/topics/t/messages?wait=10m"),
+        http.post("/v1/locks/l/acquire?ttl=1m&wait=10m", ""),
+        http.post("/v1/queues/q/receive?wait=10m", ""),
+    ];
+    let waits = waits.map(|call| tokio::spawn(call.patience(PATIENCE).refused(503, "no_leader")));
+    waiters(http, waits.len()).await;
+    wired.cut_off(alone).await;
+    for wait in waits {
+        assert_eq!(wait.await.unwrap().header("connection"), "close");
+    }
+    let bounded = tokio::spawn(http.get("/v1/kv/k?consistency=stale&max_stale=1s").refused(503, "no_leader"));
+    let mut stale = http.watch("/v1/kv/k?watch=true&consistency=stale&heartbeat=2s").await;
+    for frames in &mut streams {
+        assert_eq!(frames.until("bye", PATIENCE).await["reason"], "no_leader");
+    }
+    // In time to go on elsewhere.
+    becomes(other, "/readyz", 200).await;
+    other.post(&format!("/v1/locks/l/renew?session={session}"), "").expect(200).await;
+    stale.until("progress", PATIENCE).await;
+    bounded.await.unwrap();
+    wired.cables.iter().for_each(|cable| cable.unplug(|_| false));
+    becomes(http, "/v1/kv/k?wait=2s", 304).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn behind_one_url_a_lock_and_a_watch_outlive_their_node() {
+    tokio::join!(behind_one_url(false), behind_one_url(true));
+}
+
+async fn behind_one_url(is_secure: bool) {
+    let mut wired = Wired::start(is_secure).await;
+    let (alone, leader) = (wired.cluster.follower().await, wired.cluster.leader().await);
+    let (nodes, protocol) = (&wired.cluster.nodes, &wired.protocol);
+    let balancer = Forwarder::to(nodes[alone].address()).await;
+    let guard =
+        protocol.client(&balancer.address).lock("l").ttl(Duration::from_secs(9)).acquire().await.unwrap();
+    let mut watch = protocol.client(&balancer.address).events(Some("kv")).from_now();
+    assert!(matches!(watch.next().await, Some(Ok(Update::Synced { .. }))));
+    // These two keep their connections for as long as the node does.
+    let (reader, watcher) = (protocol.http(&balancer.address), protocol.http(&balancer.address));
+    reader.get("/livez").expect(200).await;
+    let mut frames = watcher.watch("/v1/events").await;
+    wired.cut_off(alone).await;
+    nodes[leader].http().put("/v1/kv/clock?ttl=10s", "").expect(201).await;
+    while frames.next_within(PATIENCE).await.is_some() {}
+    // As a balancer does when a node is not ready.
+    balancer.turn_to(nodes[leader].address());
+    becomes(&watcher, "/readyz", 200).await;
+    becomes(&reader, "/v1/kv/clock", 404).await;
+    let changed = async { while !matches!(watch.next().await.unwrap().unwrap(), Update::Change { .. }) {} };
+    tokio::time::timeout(PATIENCE, changed).await.expect("the change");
+    guard.check().expect("the lock is still ours, more than a ttl later");
+    nodes[leader].http().get("/v1/locks/l").expect(200).await;
+}
