@@ -40,6 +40,7 @@ mod settings;
 mod smuggling;
 mod startup;
 mod strangers;
+mod supervisor;
 mod tls;
 mod topics;
 mod trio;

@@ -5,8 +5,8 @@ use clap_complete::Shell;
 
 use crate::connection::Connection;
 use crate::{
-    barrier, bench, child, cluster, counter, dev, election, events, fence, group, kv, latch, lock, queue,
-    recover, semaphore, serve, service, session, topic, txn, upkeep,
+    barrier, bench, cluster, counter, dev, election, events, fence, group, kv, latch, lock, queue, recover,
+    semaphore, serve, service, session, topic, txn, upkeep,
 };
 
 /// Coordination service: replicated keys, locks and sessions, driven by plain HTTP.
@@ -94,9 +94,21 @@ pub enum Command {
     /// Version of this program, and of the node that answers
     #[command(after_help = "Example:\n  coracle version -o json")]
     Version,
-    /// Become a command that dies with its parent
-    #[command(name = "__exec", hide = true)]
-    Exec(child::Exec),
+}
+
+impl Command {
+    /// Whether it may run a command of the user's, with which it then shares the terminal.
+    pub fn may_run_another(&self) -> bool {
+        matches!(
+            self,
+            Self::Lock(_)
+                | Self::Semaphore(_)
+                | Self::Elect(_)
+                | Self::Service(_)
+                | Self::Queue(queue::Queue::Work(_))
+                | Self::Kv(kv::Kv::Edit(_))
+        )
+    }
 }
 
 #[cfg(test)]

@@ -154,7 +154,7 @@ pub async fn run(connection: &Connection, barrier: Barrier) -> Result<(), Failur
             match client.barrier(name).wait_open(wait).await {
                 Ok(now) => gate(connection, now.open),
                 Err(error) if error.code() == Some(Code::BarrierWaiting) => {
-                    eprintln!("coracle: {error}");
+                    say!("coracle: {error}");
                     Err(Failure::Exit(if wait.is_zero() { REFUSED } else { WAIT_RAN_OUT }))
                 }
                 Err(error) => Err(error.into()),
@@ -185,7 +185,7 @@ async fn enter(connection: &Connection, args: Enter) -> Result<(), Failure> {
             connection.output().item(&entered, &fields)
         }
         Err(error @ Error::NotAcquired { .. }) => {
-            eprintln!("coracle: {error}");
+            say!("coracle: {error}");
             Err(Failure::Exit(WAIT_RAN_OUT))
         }
         Err(error) => Err(error.into()),

@@ -9,8 +9,13 @@ use serde::Serialize;
 
 use crate::bytes_arg::readable;
 use crate::connection::Connection;
-use crate::exit::{CLAIM_LOST, Failure, REFUSED, WAIT_RAN_OUT};
-use crate::lock_run::{self, Signals};
+use crate::exit::{CLAIM_LOST, Failure, INTERRUPTED, REFUSED, WAIT_RAN_OUT};
+use crate::supervisor::{Command, End, Lease, Signal, Signals};
+
+/// For how long a claim is being given back after its command: time for an election. Then its ttl frees it.
+const RELEASE: Duration = Duration::from_secs(5);
+/// The same for a claim that is as good as lost: a courtesy to who waits.
+const RELEASE_LOST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub struct Terms {
@@ -43,17 +48,64 @@ struct Held {
 /// Acquire it, and hold it for as long as the command runs, or until interrupted.
 pub async fn hold(connection: &Connection, acquire: Acquire, args: Terms) -> Result<(), Failure> {
     let grace = grace(args.grace, args.ttl)?;
-    let signals = Signals::new()?;
+    let signals = Signals::listen();
     let wait = args.wait.map_or(Duration::MAX, Duration::from);
     let acquire = acquire.ttl(args.ttl.into()).owner(args.owner.unwrap_or_else(me)).wait(wait);
     let Some(guard) = granted(acquire, wait, &signals).await? else {
-        return Err(Failure::Exit(128 + 2));
+        return Err(Failure::Exit(INTERRUPTED));
     };
     if args.command.is_empty() {
         return hold_until_interrupted(connection, guard, signals).await;
     }
-    let code = lock_run::run(guard, &args.command, grace, signals).await?;
-    if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
+    let end = run(&guard, &args.command, grace, &signals).await;
+    if end.as_ref().is_ok_and(|end| end.is_lost) {
+        if end.is_ok_and(|end| end.code() == 128 + Signal::SIGKILL as u8) {
+            say!("coracle: claim lost, killing the command");
+        } else {
+            say!("coracle: claim lost");
+        }
+        let _ = tokio::time::timeout(RELEASE_LOST, guard.release()).await;
+        return Err(Failure::Exit(CLAIM_LOST));
+    }
+    release(guard).await?;
+    match end?.code() {
+        0 => Ok(()),
+        code => Err(Failure::Exit(code)),
+    }
+}
+
+/// Run the command to its end, or to the end of the claim.
+async fn run(
+    guard: &ClaimGuard,
+    argv: &[OsString],
+    grace: Duration,
+    signals: &Signals,
+) -> Result<End, Failure> {
+    // LOCK, SEMAPHORE, ELECTION: the family without its plural.
+    let family = guard.fence().claim();
+    let kind = family.split('/').next().unwrap_or_default().trim_end_matches('s').to_uppercase();
+    let valid_for = || guard.valid_for();
+    let mut running = Command::new(argv)
+        .env(format!("CORACLE_{kind}_NAME"), guard.name())
+        .env(format!("CORACLE_{kind}_TOKEN"), guard.token().to_string())
+        .env(format!("CORACLE_{kind}_SESSION"), guard.session().id().to_string())
+        .lease(Lease { valid_for: &valid_for, ttl: guard.session().ttl(), warning: grace })
+        .grace(grace)
+        .start()
+        .await?;
+    Ok(running.ended_passing_on(signals).await)
+}
+
+/// Give back a claim that was ours to the end by our own clock. Fails only if it turns out to have been taken away.
+async fn release(guard: ClaimGuard) -> Result<(), Failure> {
+    // An answer after its time could not tell a claim that was taken from one that has run out since.
+    match tokio::time::timeout(RELEASE.min(guard.valid_for()), guard.release()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(lost @ (Error::ClaimLost { .. } | Error::SessionLost(_)))) => return Err(lost.into()),
+        Ok(Err(error)) => say!("coracle: the claim is free after its ttl: {error}"),
+        Err(_) => say!("coracle: the claim is free after its ttl: no node answered in time"),
+    }
+    Ok(())
 }
 
 /// Grace for a ttl: what was asked for, at most a third of the ttl, because a healthy renewal may be that late.
@@ -74,13 +126,13 @@ async fn granted(acquire: Acquire, wait: Duration, signals: &Signals) -> Result<
     let acquire = acquire.on_waiting(|waiting| {
         let blockers: Vec<String> =
             waiting.blockers.iter().map(|b| readable(b.owner.as_deref().unwrap_or("?").as_bytes())).collect();
-        eprintln!("coracle: waiting position={} behind={}", waiting.position, blockers.join(","));
+        say!("coracle: waiting position={} behind={}", waiting.position, blockers.join(","));
     });
     tokio::select! {
         acquired = acquire.acquire() => match acquired {
             Ok(guard) => Ok(Some(guard)),
             Err(error @ Error::NotAcquired { .. }) => {
-                eprintln!("coracle: {error}");
+                say!("coracle: {error}");
                 Err(Failure::Exit(if wait.is_zero() { REFUSED } else { WAIT_RAN_OUT }))
             }
             Err(error) => Err(error.into()),
@@ -106,13 +158,13 @@ async fn hold_until_interrupted(
     };
     let fields = [("token", held.token.to_string()), ("session", held.session.clone())];
     connection.output().item(&held, &fields)?;
-    eprintln!("coracle: held until interrupted claim={}", readable(held.claim.as_bytes()));
+    say!("coracle: held until interrupted claim={}", readable(held.claim.as_bytes()));
     tokio::select! {
         reason = guard.lost() => {
-            eprintln!("coracle: claim lost: {reason}");
+            say!("coracle: claim lost: {reason}");
             Err(Failure::Exit(CLAIM_LOST))
         }
-        () = signals.stop() => Ok(guard.release().await?),
+        () = signals.stop() => signals.unless_stopped(guard.release()).await,
     }
 }
 

@@ -74,7 +74,7 @@ pub async fn find(connection: &Connection, client: &Coracle, named: &str) -> Res
 }
 
 pub fn unknown(named: &str) -> Failure {
-    eprintln!("coracle: no such member member={named:?}");
+    say!("coracle: no such member member={named:?}");
     Failure::Exit(NOT_FOUND)
 }
 

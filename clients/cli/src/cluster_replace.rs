@@ -27,8 +27,6 @@ const DOUBT: Duration = Duration::from_secs(5);
 const WAITING: Duration = Duration::from_secs(2);
 /// Who has caught up votes within this, unless it was started with `--learner`.
 const FOLLOWS: Duration = Duration::from_secs(10);
-/// Ctrl-C.
-const INTERRUPTED: u8 = 130;
 
 pub async fn run(connection: &Connection, named: &str) -> Result<(), Failure> {
     let client = connection.client_for_many_calls()?;
@@ -37,8 +35,8 @@ pub async fn run(connection: &Connection, named: &str) -> Result<(), Failure> {
         ended = replace(connection, &client, named, &mut so_far) => return ended,
         _ = tokio::signal::ctrl_c() => {}
     }
-    eprintln!("coracle: stopped looking: {so_far}");
-    Err(Failure::Exit(INTERRUPTED))
+    say!("coracle: stopped looking: {so_far}");
+    Err(Failure::Exit(crate::exit::INTERRUPTED))
 }
 
 async fn replace(
@@ -53,7 +51,7 @@ async fn replace(
             refuse_the_living(connection, client, old).await?;
             *so_far = format!("{} is being taken out, and the cluster brings that to its end", old.name);
             client.cluster().remove(&old.id).await?;
-            eprintln!("{} (member {}) is out", old.name, old.id);
+            say!("{} (member {}) is out", old.name, old.id);
             Some(old.id.clone())
         }
         // Typed again: it is out, and who is to take its place is awaited or on its way.
@@ -82,9 +80,11 @@ fn is_one_missing(members: &[Member]) -> bool {
 
 async fn refuse_the_living(connection: &Connection, client: &Coracle, old: &Member) -> Result<(), Failure> {
     let refused = || {
-        eprintln!(
+        say!(
             "coracle: {} (member {}) answers. Start the new member first, with `coracle serve --join`, then `coracle cluster remove {}`",
-            old.name, old.id, old.id
+            old.name,
+            old.id,
+            old.id
         );
         Err(Failure::Exit(REFUSED))
     };
@@ -133,7 +133,7 @@ async fn watch(
                     format!("{} (member {}) {how_far}", new.name, new.id)
                 }
                 None if !is_one_missing(&members) => {
-                    eprintln!("nobody is missing: the voters are an odd number");
+                    say!("nobody is missing: the voters are an odd number");
                     return Ok(None);
                 }
                 None if told.is_empty() && since.elapsed() < WAITING => String::new(),
@@ -143,7 +143,7 @@ async fn watch(
             Err(error) => return Err(error.into()),
         };
         if said != told {
-            eprintln!("{said}");
+            say!("{said}");
             (told, since) = (said, Instant::now());
         }
         tokio::time::sleep(LOOK).await;

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coracle_client::api::Span;
-use coracle_client::{Coracle, TlsOptions};
+use coracle_client::{Coracle, Error, TlsOptions};
 
-use crate::exit::Failure;
+use crate::exit::{Failure, UNAVAILABLE, code_of};
 use crate::output::{Format, Output};
 
 pub const DEFAULT_URL: &str = "http://127.0.0.1:7070";
@@ -87,5 +87,19 @@ impl Connection {
 
     pub fn output(&self) -> Output {
         Output::new(self.output)
+    }
+}
+
+/// Make a call again and again while no node can answer it: for commands that outlive an outage.
+pub async fn patiently<T, F>(call: impl Fn() -> F) -> Result<T, Error>
+where
+    F: IntoFuture<Output = Result<T, Error>>,
+{
+    loop {
+        match call().await {
+            Err(error) if code_of(&error) == UNAVAILABLE => say!("coracle: trying again: {error}"),
+            answer => return answer,
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
     }
 }

@@ -8,13 +8,10 @@ use std::time::{Duration, Instant};
 
 use coracle_client::Coracle;
 use futures::future::join_all;
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::Child;
 
-use crate::child;
 use crate::ephemeral::Ephemeral;
 use crate::exit::Failure;
-use crate::lock_run::Signals;
+use crate::supervisor::{Command, Running, Signal, Signals, program};
 
 /// Distance between the ports of two nodes.
 const STEP: u16 = 100;
@@ -57,18 +54,18 @@ struct Node {
     pid: PathBuf,
     /// How it is started, now and again.
     argv: Vec<OsString>,
-    process: Child,
+    process: Running<'static>,
 }
 
 impl Node {
     fn line(&self) -> String {
-        let pid = self.process.id().unwrap_or_default();
+        let pid = self.process.pid();
         format!("{}  {}  pid {pid}  log {}", self.name, self.url, self.log.display())
     }
 }
 
 pub async fn run(dev: Dev) -> Result<(), Failure> {
-    let signals = Signals::new()?;
+    let signals = Signals::listen();
     // Dropped, and with it removed, when this function ends.
     let mut temporary = None;
     let data = match (&dev.data, dev.ephemeral) {
@@ -78,7 +75,7 @@ pub async fn run(dev: Dev) -> Result<(), Failure> {
     };
     std::fs::create_dir_all(&data).map_err(|e| Failure::Other(format!("{e} path={}", data.display())))?;
     let mut nodes = Vec::new();
-    let mut result = start(&dev, &data, &mut nodes);
+    let mut result = start(&dev, &data, &mut nodes).await;
     if result.is_ok() {
         result = tokio::select! {
             ready = ready(&mut nodes) => match ready {
@@ -132,15 +129,15 @@ fn arguments(base: u16, nodes: u16, index: u16, data: &Path) -> Vec<OsString> {
     arguments
 }
 
-fn start(dev: &Dev, data: &Path, nodes: &mut Vec<Node>) -> Result<(), Failure> {
+async fn start(dev: &Dev, data: &Path, nodes: &mut Vec<Node>) -> Result<(), Failure> {
     for index in 0..dev.nodes {
         let name = format!("n{}", index + 1);
         let log = data.join(format!("{name}.log"));
         File::create(&log).map_err(|e| Failure::Other(format!("{e} path={}", log.display())))?;
-        let mut argv = vec![std::env::current_exe()?.into_os_string()];
+        let mut argv = vec![program::installed().into_os_string()];
         argv.extend(arguments(dev.base_port, dev.nodes, index, data));
         let pid = data.join(format!("{name}.pid"));
-        let process = spawn(&argv, &log, &pid)?;
+        let process = spawn(&argv, &log, &pid).await?;
         let url = format!("http://127.0.0.1:{}", ports(dev.base_port, index).0);
         nodes.push(Node { name, url, log, pid, argv, process });
     }
@@ -148,12 +145,10 @@ fn start(dev: &Dev, data: &Path, nodes: &mut Vec<Node>) -> Result<(), Failure> {
 }
 
 /// Start a node, in a group of its own, so that Ctrl-C reaches us alone and we stop the nodes in order.
-fn spawn(argv: &[OsString], log: &Path, pid: &Path) -> std::io::Result<Child> {
+async fn spawn(argv: &[OsString], log: &Path, pid: &Path) -> Result<Running<'static>, Failure> {
     let file = File::options().append(true).open(log)?;
-    let mut command = tokio::process::Command::from(child::command(Signal::TERM, argv)?);
-    command.stdin(std::process::Stdio::null()).stdout(file.try_clone()?).stderr(file).kill_on_drop(true);
-    let process = command.spawn()?;
-    std::fs::write(pid, format!("{}\n", process.id().unwrap_or_default()))?;
+    let process = Command::new(argv).input(Vec::new()).log(file)?.start().await?;
+    std::fs::write(pid, format!("{}\n", process.pid()))?;
     Ok(process)
 }
 
@@ -167,8 +162,8 @@ async fn ready(nodes: &mut [Node]) -> Result<(), Failure> {
             .attempt_timeout(Duration::from_millis(500))
             .build()?;
         loop {
-            if let Some(status) = node.process.try_wait()? {
-                return Err(died(node, status));
+            if let Some(end) = node.process.look() {
+                return Err(died(node, end.status));
             }
             match client.ready().await {
                 Ok(_) => break,
@@ -217,15 +212,20 @@ fn print_hints(nodes: &[Node]) {
 /// Tell when a node ends, and start it again if asked to, until somebody wants us to stop or none is left.
 async fn watch_over(nodes: &mut [Node], respawn: bool, signals: &Signals) {
     let ends = nodes.iter_mut().map(|node| async move {
-        while let Ok(status) = node.process.wait().await {
-            eprintln!("coracle: {} ended: {status} log={}", node.name, node.log.display());
+        loop {
+            let status = node.process.ended().await.status;
+            say!("coracle: {} ended: {status} log={}", node.name, node.log.display());
             if !respawn {
                 return;
             }
             tokio::time::sleep(RESPAWN_AFTER).await;
-            match spawn(&node.argv, &node.log, &node.pid) {
+            match spawn(&node.argv, &node.log, &node.pid).await {
                 Ok(process) => node.process = process,
-                Err(error) => return eprintln!("coracle: {} cannot be started again: {error}", node.name),
+                Err(failure) => {
+                    say!("coracle: {} cannot be started again", node.name);
+                    failure.report();
+                    return;
+                }
             }
             println!("{}", node.line());
         }
@@ -239,13 +239,11 @@ async fn watch_over(nodes: &mut [Node], respawn: bool, signals: &Signals) {
 /// Ask every node to stop; kill those that do not.
 async fn stop(nodes: &mut [Node]) {
     let stops = nodes.iter_mut().map(|node| async {
-        let pid = node.process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-        if let Some(pid) = pid {
-            let _ = kill_process(pid, Signal::TERM);
-        }
-        if tokio::time::timeout(STOP_WITHIN, node.process.wait()).await.is_err() {
-            eprintln!("coracle: {} does not stop, killing it", node.name);
-            let _ = node.process.kill().await;
+        node.process.pass_on(Signal::SIGTERM);
+        if tokio::time::timeout(STOP_WITHIN, node.process.ended()).await.is_err() {
+            say!("coracle: {} does not stop, killing it", node.name);
+            node.process.pass_on(Signal::SIGKILL);
+            node.process.ended().await;
         }
     });
     join_all(stops).await;

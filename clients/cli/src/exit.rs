@@ -14,6 +14,10 @@ pub const REFUSED: u8 = 4;
 pub const UNAVAILABLE: u8 = 5;
 pub const WAIT_RAN_OUT: u8 = 124;
 pub const CLAIM_LOST: u8 = 125;
+/// The next three are those of a shell.
+pub const NOT_EXECUTABLE: u8 = 126;
+pub const NO_SUCH_COMMAND: u8 = 127;
+pub const INTERRUPTED: u8 = 130;
 
 /// Why a command ends other than well.
 #[derive(Debug)]
@@ -43,8 +47,8 @@ impl Failure {
         match &self {
             // Whoever does not read it does not want it.
             Failure::Client(Error::Shown(line)) => drop(writeln!(std::io::stdout(), "{line}")),
-            Failure::Client(error) => eprintln!("coracle: {error}"),
-            Failure::Usage(text) | Failure::Other(text) => eprintln!("coracle: {text}"),
+            Failure::Client(error) => say!("coracle: {error}"),
+            Failure::Usage(text) | Failure::Other(text) => say!("coracle: {text}"),
             Failure::Exit(_) => {}
         }
         ExitCode::from(self.code())

@@ -161,14 +161,11 @@ impl<'a> TreeWriter<'a> {
                 }
                 Ok(Target::File(_)) => {
                     summary.unmappable += 1;
-                    eprintln!(
-                        "coracle: cannot be a file: there is a folder of that name key={}",
-                        readable(key)
-                    );
+                    say!("coracle: cannot be a file: there is a folder of that name key={}", readable(key));
                 }
                 Err(why) => {
                     summary.unmappable += 1;
-                    eprintln!("coracle: cannot be a file: {why} key={}", readable(key));
+                    say!("coracle: cannot be a file: {why} key={}", readable(key));
                 }
             }
         }

@@ -6,8 +6,8 @@ use coracle_client::api::{Group as Shown, Span, Value};
 use crate::bytes_arg::readable;
 use crate::connection::Connection;
 use crate::exit::{CLAIM_LOST, Failure, WAIT_RAN_OUT};
-use crate::lock_run::Signals;
 use crate::output::Format;
+use crate::supervisor::Signals;
 
 #[derive(Debug, Subcommand)]
 pub enum Group {
@@ -55,35 +55,35 @@ pub async fn run(connection: &Connection, group: Group) -> Result<(), Failure> {
     match group {
         Group::Join { group, id, payload, ttl } => {
             let client = connection.client_for_many_calls()?;
-            let signals = Signals::new()?;
+            let signals = Signals::listen();
             let join =
                 client.group(&group).join(id.as_str()).payload(Value::untyped(payload)).ttl(ttl.into());
-            let membership = join.start().await?;
+            let membership = signals.unless_stopped(join.start()).await?;
             if let Some(joined) = membership.joined() {
                 let fields = [("view", joined.view.to_string()), ("size", joined.size.to_string())];
                 connection.output().item(&joined, &fields)?;
             }
             let (group, id) = (readable(group.as_bytes()), readable(id.as_bytes()));
-            eprintln!("coracle: a member until interrupted group={group} id={id}");
+            say!("coracle: a member until interrupted group={group} id={id}");
             let mut ups_and_downs = membership.changes();
             loop {
                 tokio::select! {
                     () = signals.stop() => break,
                     () = membership.removed() => {
-                        eprintln!("coracle: taken out of the group group={group} id={id}");
+                        say!("coracle: taken out of the group group={group} id={id}");
                         return Err(Failure::Exit(CLAIM_LOST));
                     }
                     changed = ups_and_downs.changed() => {
                         let now = ups_and_downs.borrow_and_update().is_some();
                         match changed {
-                            Ok(()) if now => eprintln!("coracle: a member again group={group} id={id}"),
-                            Ok(()) => eprintln!("coracle: no member any more, coming back group={group} id={id}"),
+                            Ok(()) if now => say!("coracle: a member again group={group} id={id}"),
+                            Ok(()) => say!("coracle: no member any more, coming back group={group} id={id}"),
                             Err(_) => break,
                         }
                     }
                 }
             }
-            Ok(membership.leave().await?)
+            signals.unless_stopped(membership.leave()).await
         }
         Group::Ls { prefix } => {
             let groups = connection.client()?.groups().list(&prefix).await?;
@@ -96,7 +96,7 @@ pub async fn run(connection: &Connection, group: Group) -> Result<(), Failure> {
             let shown = match (min, wait, slots) {
                 (Some(min), Some(wait), _) => {
                     let Some(shown) = group.wait_for(min, wait.into()).await? else {
-                        eprintln!("coracle: they are not there in time min={min}");
+                        say!("coracle: they are not there in time min={min}");
                         return Err(Failure::Exit(WAIT_RAN_OUT));
                     };
                     shown

@@ -62,7 +62,7 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
         f.key.len() as u64 <= limits.key_bytes_max && f.size.unwrap_or(0) <= limits.value_bytes_max
     });
     for file in &refused {
-        eprintln!(
+        say!(
             "coracle: over the limits: {} bytes (at most {}), key of {} bytes (at most {}) path={}",
             file.size.unwrap_or(0),
             limits.value_bytes_max,
@@ -72,7 +72,7 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
         );
     }
     if !refused.is_empty() && !args.skip_too_large {
-        eprintln!("coracle: nothing was imported; --skip-too-large leaves these {} out", refused.len());
+        say!("coracle: nothing was imported; --skip-too-large leaves these {} out", refused.len());
         return Err(Failure::Exit(ERROR));
     }
 

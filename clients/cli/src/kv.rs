@@ -137,7 +137,7 @@ async fn get(connection: &Connection, args: Get) -> Result<(), Failure> {
 
 /// Say that a key does not exist.
 pub fn not_found(key: &[u8]) -> Failure {
-    eprintln!("coracle: key not found key={}", readable(key));
+    say!("coracle: key not found key={}", readable(key));
     Failure::Exit(NOT_FOUND)
 }
 

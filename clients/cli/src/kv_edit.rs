@@ -7,6 +7,7 @@ use coracle_client::api::Value;
 use crate::bytes_arg::bytes;
 use crate::connection::Connection;
 use crate::exit::Failure;
+use crate::supervisor::Command;
 
 #[derive(Debug, clap::Args)]
 pub struct Edit {
@@ -25,20 +26,15 @@ pub async fn run(connection: &Connection, args: Edit) -> Result<(), Failure> {
     std::fs::write(file.path(), &old_bytes)?;
     let editor = ["VISUAL", "EDITOR"].iter().find_map(std::env::var_os).unwrap_or_else(|| "vi".into());
     // Through a shell: people put arguments into EDITOR.
-    let status = tokio::process::Command::new("sh")
-        .arg("-c")
-        .arg("exec $CORACLE_EDITOR \"$1\"")
-        .arg("sh")
-        .arg(file.path())
-        .env("CORACLE_EDITOR", editor)
-        .status()
-        .await?;
+    let mut words = Vec::from(["sh", "-c", "exec $CORACLE_EDITOR \"$1\"", "sh"].map(OsString::from));
+    words.push(file.path().into());
+    let status = Command::new(&words).env("CORACLE_EDITOR", editor).run().await?.status;
     if !status.success() {
         return Err(Failure::Other(format!("the editor failed, nothing is changed status={status}")));
     }
     let new = std::fs::read(file.path())?;
     if before.is_some() && new == old_bytes {
-        eprintln!("coracle: unchanged");
+        say!("coracle: unchanged");
         return Ok(());
     }
     let value = match old {
@@ -56,7 +52,7 @@ pub async fn run(connection: &Connection, args: Edit) -> Result<(), Failure> {
         }
         Err(error) => {
             let kept = file.into_temp_path().keep().map_err(|error| Failure::Other(error.to_string()))?;
-            eprintln!("coracle: your text is kept in {}", kept.display());
+            say!("coracle: your text is kept in {}", kept.display());
             Err(error.into())
         }
     }

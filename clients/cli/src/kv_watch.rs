@@ -86,13 +86,11 @@ pub async fn follow<I: Serialize + Clone>(
 fn remark<I>(update: &Update<I>) {
     match update {
         Update::Gap { from, to } => {
-            eprintln!(
-                "coracle: changes after {from} up to {to} are no longer kept; the current state follows"
-            );
+            say!("coracle: changes after {from} up to {to} are no longer kept; the current state follows");
         }
-        Update::Lagged { .. } => eprintln!("coracle: too slow, continuing"),
-        Update::Bye { .. } => eprintln!("coracle: the node said goodbye, continuing elsewhere"),
-        Update::Reconnecting { detail } => eprintln!("coracle: reconnecting: {detail}"),
+        Update::Lagged { .. } => say!("coracle: too slow, continuing"),
+        Update::Bye { .. } => say!("coracle: the node said goodbye, continuing elsewhere"),
+        Update::Reconnecting { detail } => say!("coracle: reconnecting: {detail}"),
         _ => {}
     }
 }

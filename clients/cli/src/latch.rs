@@ -78,7 +78,7 @@ pub async fn run(connection: &Connection, latch: Latch) -> Result<(), Failure> {
             match client.latch(name).wait(wait).await {
                 Ok(latch) => show(connection, &latch),
                 Err(error) if error.code() == Some(Code::LatchClosed) => {
-                    eprintln!("coracle: {error}");
+                    say!("coracle: {error}");
                     Err(Failure::Exit(if wait.is_zero() { REFUSED } else { WAIT_RAN_OUT }))
                 }
                 Err(error) => Err(error.into()),

@@ -2,11 +2,13 @@
 //!
 //! Data goes to stdout, everything else to stderr. Exit codes: `exit.rs`.
 
+#[macro_use]
+mod say;
+
 mod args;
 mod barrier;
 mod bench;
 mod bytes_arg;
-mod child;
 mod claim;
 mod cluster;
 mod cluster_health;
@@ -31,11 +33,9 @@ mod kv_list;
 mod kv_watch;
 mod latch;
 mod lock;
-mod lock_run;
 mod output;
 mod progress;
 mod queue;
-mod queue_work;
 mod recover;
 mod semaphore;
 mod serve;
@@ -43,11 +43,13 @@ mod service;
 mod service_run;
 mod session;
 mod subscription;
+mod supervisor;
 mod topic;
 mod txn;
 mod upkeep;
 mod value_arg;
 mod which;
+mod worker;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -63,8 +65,7 @@ use crate::exit::Failure;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    match run(args) {
+    match supervisor::play_part().unwrap_or_else(|| run(Args::parse())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
@@ -74,13 +75,13 @@ fn run(args: Args) -> Result<(), Failure> {
     let Args { connection, command } = args;
     match command {
         Command::Serve(serve) => serve::run(&serve),
-        Command::Exec(exec) => Err(child::become_command(&exec)),
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "coracle", &mut script);
             Ok(std::io::stdout().write_all(&script)?)
         }
         command => {
+            supervisor::signals::start(command.may_run_another())?;
             let runtime =
                 tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
             let result = runtime.block_on(async {
@@ -108,15 +109,15 @@ fn run(args: Args) -> Result<(), Failure> {
                     Command::Hash => upkeep::hash(&connection).await,
                     Command::Bench(bench) => bench::run(&connection, bench).await,
                     Command::Version => cluster::version(&connection).await,
-                    Command::Serve(_) | Command::Exec(_) | Command::Completion { .. } => unreachable!(),
+                    Command::Serve(_) | Command::Completion { .. } => unreachable!(),
                 }
             });
-            // A blocked read of stdin must not keep the process alive.
-            runtime.shutdown_background();
+            // The client gives back what was dropped. A look-up of a name that hangs must not keep the process.
+            runtime.shutdown_timeout(std::time::Duration::from_secs(1));
             if let Err(Failure::Client(Error::Unreachable { .. })) = &result
                 && connection.url == DEFAULT_URL
             {
-                eprintln!(
+                say!(
                     "coracle: {DEFAULT_URL} is asked where nobody says otherwise: -u or CORACLE_URL name another node"
                 );
             }

@@ -48,7 +48,7 @@ impl Progress {
     }
 
     fn line(&self) {
-        eprintln!("{} {}/{} {}", self.verb, self.done, self.total, size(self.bytes));
+        say!("{} {}/{} {}", self.verb, self.done, self.total, size(self.bytes));
     }
 }
 

@@ -1,4 +1,4 @@
-//! `queue`: send, receive, settle; look after queues. `queue work` is in `queue_work.rs`.
+//! `queue`: send, receive, settle; look after queues. `queue work` is in `worker.rs`.
 
 use std::io::Write;
 
@@ -11,8 +11,8 @@ use crate::bytes_arg::readable;
 use crate::connection::Connection;
 use crate::exit::{Failure, WAIT_RAN_OUT};
 use crate::output::Format;
-use crate::queue_work;
 use crate::value_arg::{ValueArg, header};
+use crate::worker;
 
 #[derive(Debug, Subcommand)]
 pub enum Queue {
@@ -112,8 +112,8 @@ pub enum Queue {
         items: Option<Items>,
     },
     /// Run a command for each message: the message on its standard input
-    #[command(after_help = queue_work::EXAMPLES)]
-    Work(queue_work::Work),
+    #[command(after_help = worker::EXAMPLES)]
+    Work(worker::Work),
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -301,7 +301,7 @@ pub async fn run(connection: &Connection, queue: Queue) -> Result<(), Failure> {
             });
             controlled(connection, named(&queue)?.break_generation(&reason, items).await?)
         }
-        Queue::Work(work) => queue_work::run(connection, work).await,
+        Queue::Work(work) => worker::run(connection, work).await,
     }
 }
 
@@ -345,7 +345,7 @@ async fn receive(connection: &Connection, args: Receive) -> Result<(), Failure> 
     }
     let jobs = receive.await?;
     if jobs.is_empty() {
-        eprintln!("coracle: nothing to be had");
+        say!("coracle: nothing to be had");
         return Err(Failure::Exit(WAIT_RAN_OUT));
     }
     let messages: Vec<Message> = jobs.iter().map(|job| job.message().clone()).collect();

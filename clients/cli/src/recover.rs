@@ -30,7 +30,7 @@ pub struct Recover {
 
 pub async fn run(connection: &Connection, recover: Recover) -> Result<(), Failure> {
     let made = coracle_server::recover(&recover.from, &recover.data).await.map_err(|reason| {
-        eprintln!("coracle: nothing recovered: {reason}");
+        say!("coracle: nothing recovered: {reason}");
         Failure::Exit(ERROR)
     })?;
     let data = recover.data.display().to_string();

@@ -194,7 +194,7 @@ pub async fn run(connection: &Connection, service: Service) -> Result<(), Failur
         Service::Show { name } => {
             let shown = connection.client()?.service(name).show().await?;
             if shown.degraded {
-                eprintln!("coracle: too few are healthy: callers get all of them healthy={}", shown.healthy);
+                say!("coracle: too few are healthy: callers get all of them healthy={}", shown.healthy);
             }
             connection.output().list(&shown.items, &HEADER, row)
         }
@@ -282,7 +282,7 @@ async fn pick(connection: &Connection, args: PickArgs) -> Result<(), Failure> {
     }
     let picked = asked(&connection.client()?, &args).several(args.n).await?;
     if picked.degraded {
-        eprintln!("coracle: too few are healthy: this is one of all");
+        say!("coracle: too few are healthy: this is one of all");
     }
     match connection.output().format_or(Format::Raw) {
         Format::Raw => picked.items.iter().for_each(|instance| println!("{}", instance.authority())),

@@ -1,20 +1,16 @@
 //! Commands around a service: one that is an instance, and one that is run at each change.
 
 use std::ffi::OsString;
-use std::io::Write;
-use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use coracle_client::api::{Instance, ServiceInstances};
 use coracle_client::{RegistrationEnd, RegistrationState, Seen, Service, Update};
 use futures::StreamExt;
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
 
-use crate::child;
+use crate::connection::patiently;
 use crate::exit::{CLAIM_LOST, Failure};
-use crate::lock_run::{Signals, give_terminal};
+use crate::supervisor::signals::ENDING;
+use crate::supervisor::{Command, Running, Signal, Signals};
 
 /// Register an instance for as long as the command runs, or until interrupted. A signal to stop deregisters it first; the
 /// command gets the signal `linger` later.
@@ -25,28 +21,27 @@ pub async fn register(
     argv: &[OsString],
     linger: Duration,
 ) -> Result<(), Failure> {
-    let signals = Signals::new()?;
-    let registration = service.register(instance).await?;
-    eprintln!("coracle: registered service={name} id={}", registration.id());
+    let signals = Signals::listen();
+    let registration = signals.unless_stopped(service.register(instance)).await?;
+    say!("coracle: registered service={name} id={}", registration.id());
+    let command =
+        Command::new(argv).env("CORACLE_SERVICE_NAME", name).env("CORACLE_SERVICE_ID", registration.id());
     let mut states = Box::pin(registration.states().skip(1));
-    let mut process = match argv {
-        [] => None,
-        argv => Some(Child::start(name, registration.id(), argv)?),
-    };
-    let mut ended = None;
+    let mut running = if argv.is_empty() { None } else { Some(command.start().await?) };
+    let mut is_registered = true;
     let stop = loop {
         tokio::select! {
-            exit = exited(&mut process) => break Stop::Exit(exit?),
-            signal = signals.next() => match (&process, signal) {
-                (_, Signal::INT | Signal::TERM | Signal::HUP | Signal::QUIT) => break Stop::Signal(signal),
-                (Some(child), other) => child.signal(other),
-                (None, _) => {}
+            code = exited(&mut running) => break Stop::Exit(code),
+            signal = signals.next() => match &mut running {
+                _ if ENDING.contains(&signal) => break Stop::Signal(signal, Instant::now()),
+                Some(running) => running.pass_on(signal),
+                None => {}
             },
             Some(state) = states.next() => {
                 tell(state);
                 if let RegistrationState::Ended(end) = state {
-                    ended = Some(end);
-                    if process.is_none() {
+                    is_registered = false;
+                    if running.is_none() {
                         break Stop::Exit(if end == RegistrationEnd::Replaced { CLAIM_LOST } else { 0 });
                     }
                 }
@@ -54,83 +49,41 @@ pub async fn register(
         }
     };
     drop(states);
-    let farewell = async {
-        match ended {
-            None => registration.deregister().await,
-            Some(_) => Ok(()),
+    if is_registered {
+        match tokio::time::timeout(FAREWELL, registration.deregister()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => say!("coracle: {error}"),
+            Err(_) => say!("coracle: could not be deregistered in time"),
         }
-    };
-    let code = match stop {
-        Stop::Exit(code) => {
-            farewell.await?;
-            code
-        }
-        Stop::Signal(signal) => {
-            // Nobody answers: the ttl will tell. What we were asked to do is to stop.
-            match tokio::time::timeout(FAREWELL, farewell).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => eprintln!("coracle: {error}"),
-                Err(_) => eprintln!("coracle: could not be deregistered in time"),
+    }
+    let code = match (stop, running) {
+        (Stop::Exit(code), _) => code,
+        (Stop::Signal(..), None) => 0,
+        (Stop::Signal(signal, received), Some(mut running)) => {
+            tokio::select! {
+                _ = running.ended() => {}
+                _ = signals.next() => {}
+                () = tokio::time::sleep(linger) => {}
             }
-            match &mut process {
-                None => 0,
-                Some(child) => child.stop(signal, linger, &signals).await?,
-            }
+            running.pass_on_from(received, signal);
+            running.ended_passing_on(&signals).await.code()
         }
     };
     if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
 }
 
-/// Longest farewell of one who was told to stop.
+/// Longest time for deregistering. If nobody answers, the ttl will tell.
 const FAREWELL: Duration = Duration::from_secs(3);
 
 enum Stop {
     Exit(u8),
-    Signal(Signal),
+    /// And when it came.
+    Signal(Signal, Instant),
 }
 
-/// The command that is the instance.
-struct Child {
-    process: tokio::process::Child,
-    group: Pid,
-}
-
-impl Child {
-    fn start(service: &str, id: &str, argv: &[OsString]) -> Result<Self, Failure> {
-        let mut command = Command::from(child::command(Signal::TERM, argv)?);
-        command.env("CORACLE_SERVICE_NAME", service).env("CORACLE_SERVICE_ID", id);
-        let process = command.kill_on_drop(true).spawn()?;
-        let group = process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-        let group = group.ok_or_else(|| Failure::Other("the command has no process id".into()))?;
-        give_terminal(group);
-        Ok(Self { process, group })
-    }
-
-    fn signal(&self, signal: Signal) {
-        // It may have ended by itself.
-        let _ = kill_process_group(self.group, signal);
-    }
-
-    /// Pass the signal on when the time is over, or another signal comes; wait for the end.
-    async fn stop(&mut self, signal: Signal, linger: Duration, signals: &Signals) -> Result<u8, Failure> {
-        tokio::select! {
-            exit = self.process.wait() => return Ok(child::exit_code(exit?)),
-            _ = signals.next() => {}
-            () = tokio::time::sleep(linger) => {}
-        }
-        self.signal(signal);
-        loop {
-            tokio::select! {
-                exit = self.process.wait() => return Ok(child::exit_code(exit?)),
-                another = signals.next() => self.signal(another),
-            }
-        }
-    }
-}
-
-async fn exited(child: &mut Option<Child>) -> Result<u8, Failure> {
-    match child {
-        Some(child) => Ok(child::exit_code(child.process.wait().await?)),
+async fn exited(running: &mut Option<Running<'_>>) -> u8 {
+    match running {
+        Some(running) => running.ended().await.code(),
         None => std::future::pending().await,
     }
 }
@@ -144,7 +97,7 @@ fn tell(state: RegistrationState) {
         RegistrationState::Ended(RegistrationEnd::Deregistered) => "deregistered by somebody else",
         RegistrationState::Ended(RegistrationEnd::Replaced) => "somebody else has registered this id",
     };
-    eprintln!("coracle: {text}");
+    say!("coracle: {text}");
 }
 
 /// Print the instances to call, or run a command with them, at the beginning and at each change.
@@ -159,9 +112,9 @@ pub async fn watch(service: Service, name: &str, all: bool, argv: &[OsString]) -
         while let Some(update) = next {
             let update = update?;
             match &update {
-                Update::Reconnecting { detail } => eprintln!("coracle: reconnecting: {detail}"),
+                Update::Reconnecting { detail } => say!("coracle: reconnecting: {detail}"),
                 Update::Gap { from, to } => {
-                    eprintln!("coracle: changes {from}..={to} are gone, starting anew");
+                    say!("coracle: changes {from}..={to} are gone, starting anew");
                 }
                 _ => {}
             }
@@ -200,7 +153,7 @@ fn what_matters(instance: &Instance) -> Instance {
 
 /// Who is to be called: asked for, because the server knows what protects the service. Nobody, if there is no service.
 async fn to_call(service: &Service) -> Result<Vec<Instance>, Failure> {
-    match service.healthy().await {
+    match patiently(|| service.healthy()).await {
         Ok(ServiceInstances { items, .. }) => Ok(items),
         Err(error) if error.code() == Some(coracle_client::api::Code::ServiceNotFound) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
@@ -210,22 +163,16 @@ async fn to_call(service: &Service) -> Result<Vec<Instance>, Failure> {
 /// Run the command to its end. That it fails is its own business: the next change is the next attempt.
 async fn execute(name: &str, items: &[Instance], argv: &[OsString]) -> Result<(), Failure> {
     let addresses: Vec<String> = items.iter().map(Instance::authority).collect();
-    let mut command = Command::from(child::command(Signal::TERM, argv)?);
-    let mut process = command
+    let mut json = serde_json::to_vec(items)?;
+    json.push(b'\n');
+    let end = Command::new(argv)
         .env("CORACLE_SERVICE_NAME", name)
         .env("CORACLE_SERVICE_ADDRESSES", addresses.join(" "))
-        .stdin(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    if let Some(mut stdin) = process.stdin.take() {
-        let mut json = serde_json::to_vec(items)?;
-        writeln!(json)?;
-        // A command that does not read it does not want it.
-        let _ = stdin.write_all(&json).await;
-    }
-    let status = process.wait().await?;
-    if !status.success() {
-        eprintln!("coracle: the command failed code={}", child::exit_code(status));
+        .input(json)
+        .run()
+        .await?;
+    if end.code() != 0 {
+        say!("coracle: the command failed code={}", end.code());
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use crate::bytes_arg::readable;
 use crate::connection::Connection;
 use crate::exit::{CLAIM_LOST, Failure};
-use crate::lock_run::Signals;
+use crate::supervisor::Signals;
 
 #[derive(Debug, Subcommand)]
 pub enum Session {
@@ -189,28 +189,28 @@ async fn open(connection: &Connection, new: New) -> Result<(), Failure> {
         lock_delay: new.lock_delay,
         ..SessionCreate::default()
     };
-    let signals = Signals::new()?;
-    let created = client.sessions().create(&create).await?;
+    let signals = Signals::listen();
+    let created = signals.unless_stopped(client.sessions().create(&create)).await?;
     let fields = [("session", created.id.to_string()), ("ttl", created.ttl.to_string())];
     connection.output().item(&created, &fields)?;
     if !new.hold {
         return Ok(());
     }
-    let session = client.sessions().attach(created.id).await?;
-    eprintln!("coracle: renewed until interrupted session={}", session.id());
+    let session = signals.unless_stopped(client.sessions().attach(created.id)).await?;
+    say!("coracle: renewed until interrupted session={}", session.id());
     let mut losses = Box::pin(session.losses());
     loop {
         tokio::select! {
             biased;
             Some(lost) = losses.next() => {
                 let what = name(&lost.family, &lost.name);
-                eprintln!("coracle: taken from the session: {what} reason={}", lost.reason);
+                say!("coracle: taken from the session: {what} reason={}", lost.reason);
             }
             reason = session.lost() => {
-                eprintln!("coracle: session lost: {reason}");
+                say!("coracle: session lost: {reason}");
                 return Err(Failure::Exit(CLAIM_LOST));
             }
-            () = signals.stop() => return Ok(session.close().await?),
+            () = signals.stop() => return signals.unless_stopped(session.close()).await,
         }
     }
 }

@@ -169,10 +169,10 @@ async fn receive(connection: &Connection, args: Receive) -> Result<(), Failure> 
     }
     let received = receive.await?;
     if let Some(gap) = received.gap {
-        eprintln!("coracle: messages after {} up to {} are no longer kept", gap.from, gap.to);
+        say!("coracle: messages after {} up to {} are no longer kept", gap.from, gap.to);
     }
     if received.items.is_empty() {
-        eprintln!("coracle: nothing to be had");
+        say!("coracle: nothing to be had");
         return Err(Failure::Exit(WAIT_RAN_OUT));
     }
     let output = connection.output();

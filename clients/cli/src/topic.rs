@@ -208,13 +208,11 @@ async fn print(connection: &Connection, mut updates: Messages) -> Result<(), Fai
                 out.flush()?;
             }
             MessageUpdate::Gap { from, to } => {
-                eprintln!(
-                    "coracle: messages after {from} up to {to} are no longer kept; the oldest kept follow"
-                );
+                say!("coracle: messages after {from} up to {to} are no longer kept; the oldest kept follow");
             }
-            MessageUpdate::Lagged => eprintln!("coracle: too slow, continuing"),
-            MessageUpdate::Bye { .. } => eprintln!("coracle: the node said goodbye, continuing elsewhere"),
-            MessageUpdate::Reconnecting { detail } => eprintln!("coracle: reconnecting: {detail}"),
+            MessageUpdate::Lagged => say!("coracle: too slow, continuing"),
+            MessageUpdate::Bye { .. } => say!("coracle: the node said goodbye, continuing elsewhere"),
+            MessageUpdate::Reconnecting { detail } => say!("coracle: reconnecting: {detail}"),
             _ => {}
         }
     }

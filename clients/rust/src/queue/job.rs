@@ -22,22 +22,25 @@ pub struct Job {
     queue: Queue,
     message: Message,
     lost: watch::Receiver<Option<LossReason>>,
+    /// The end of its visibility, as last renewed.
+    until: watch::Receiver<Moment>,
     keeper: Option<AbortHandle>,
 }
 
 impl Job {
     pub(super) fn new(queue: Queue, message: Message, asked: Option<Duration>, since: Moment) -> Self {
         let (tell, lost) = watch::channel(None);
+        let (renewed, until) = watch::channel(since + visibility(&message, asked).unwrap_or_default());
         // With a session it lives with that, and nobody has to renew it here.
         let keeper = match (&message.receipt, visibility(&message, asked)) {
             (Some(receipt), Some(visibility)) => {
-                let keeping = keep(queue.clone(), receipt.clone(), asked, visibility, since);
+                let keeping = keep(queue.clone(), receipt.clone(), asked, visibility, since, renewed);
                 let task = tokio::spawn(async move { tell.send_replace(Some(keeping.await)) });
                 Some(task.abort_handle())
             }
             _ => None,
         };
-        Self { queue, message, lost, keeper }
+        Self { queue, message, lost, until, keeper }
     }
 
     #[must_use]
@@ -54,6 +57,17 @@ impl Job {
     #[must_use]
     pub fn receipt(&self) -> &str {
         self.message.receipt.as_deref().unwrap_or_default()
+    }
+
+    /// Time for which it is still ours without another renewal; zero once lost. [`Duration::MAX`] if it lives with a
+    /// session instead of a time.
+    #[must_use]
+    pub fn valid_for(&self) -> Duration {
+        match self.keeper {
+            None => Duration::MAX,
+            Some(_) if self.lost.borrow().is_some() => Duration::ZERO,
+            Some(_) => self.until.borrow().left(),
+        }
     }
 
     /// Resolves when the delivery is no longer ours: somebody else may have it by then.
@@ -126,6 +140,7 @@ async fn keep(
     asked: Option<Duration>,
     mut visibility: Duration,
     since: Moment,
+    renewed: watch::Sender<Moment>,
 ) -> LossReason {
     let (mut due, mut until) = (since + visibility / 3, since + visibility);
     loop {
@@ -135,6 +150,7 @@ async fn keep(
             Some(Ok(settled)) if settled.items.first().is_some_and(|item| item.ok) => {
                 visibility = settled.visibility.map_or(visibility, Span::as_duration);
                 (due, until) = (asked_at + visibility / 3, asked_at + visibility);
+                renewed.send_replace(until);
             }
             Some(Ok(_)) => return LossReason::Expired,
             Some(Err(error)) if error.code() == Some(Code::ReceiptStale) => return LossReason::Expired,

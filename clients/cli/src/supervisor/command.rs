@@ -1,0 +1,119 @@
+//! A command that is to be run, and its start.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt;
+
+use super::gate::Gate;
+use super::running::Rules;
+use super::watchdog::Watchdog;
+use super::{End, Lease, Running, Signal, Signals, program, signals};
+use crate::exit::Failure;
+
+const GRACE: Duration = Duration::from_secs(5);
+
+pub struct Command<'a> {
+    argv: Vec<OsString>,
+    /// Its environment and outputs.
+    process: std::process::Command,
+    input: Option<Vec<u8>>,
+    rules: Rules<'a>,
+}
+
+impl<'a> Command<'a> {
+    pub fn new(argv: &[OsString]) -> Self {
+        let rules = Rules { lease: None, grace: GRACE, may_leave_processes: false };
+        Self {
+            argv: argv.to_vec(),
+            process: std::process::Command::new(program::running()),
+            input: None,
+            rules,
+        }
+    }
+
+    pub fn env(mut self, name: impl AsRef<OsStr>, value: impl AsRef<OsStr>) -> Self {
+        self.process.env(name, value);
+        self
+    }
+
+    /// It reads this in place of our standard input.
+    pub fn input(mut self, bytes: Vec<u8>) -> Self {
+        self.input = Some(bytes);
+        self
+    }
+
+    /// It writes to this in place of our standard output and error.
+    pub fn log(mut self, file: File) -> io::Result<Self> {
+        self.process.stdout(file.try_clone()?).stderr(file);
+        Ok(self)
+    }
+
+    pub fn lease(mut self, lease: Lease<'a>) -> Self {
+        self.rules.lease = Some(lease);
+        self
+    }
+
+    /// The time from SIGTERM to SIGKILL.
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.rules.grace = grace;
+        self
+    }
+
+    pub async fn start(self) -> Result<Running<'a>, Failure> {
+        self.spawn().await.map_err(|error| Failure::Other(format!("cannot start the command: {error}")))
+    }
+
+    async fn spawn(self) -> io::Result<Running<'a>> {
+        // In a pipeline others may need the terminal. Group 0 lies outside our container, and could not get it back.
+        let is_interactive = self.input.is_none()
+            && io::stdin().is_terminal()
+            && io::stdout().is_terminal()
+            && nix::unistd::getpgrp().as_raw() != 0;
+        let input = match self.input {
+            Some(bytes) => pipe_of(bytes)?,
+            None => io::stdin().as_fd().try_clone_to_owned()?,
+        };
+        let (gate, child) = Gate::spawn(self.process, &self.argv, self.rules.lease.is_some())?;
+        let watchdog = Watchdog::start(child.pid()).await?;
+        child.offer_terminal(is_interactive);
+        Running::begin(child, gate, watchdog, self.rules, input.as_fd())
+    }
+
+    /// Run a command that holds nothing, so what it starts in the background may stay. A signal ends the command first,
+    /// and then us.
+    pub async fn run(mut self) -> Result<End, Failure> {
+        self.rules.may_leave_processes = true;
+        let signals = Signals::listen();
+        let mut running = self.start().await?;
+        let mut ending = None;
+        let end = loop {
+            tokio::select! {
+                end = running.ended() => break end,
+                signal = signals.next() => match ending {
+                    _ if !signals::ENDING.contains(&signal) => running.pass_on(signal),
+                    Some(_) => running.pass_on(Signal::SIGKILL),
+                    None => {
+                        ending = Some(signal);
+                        running.stop();
+                    }
+                },
+            }
+        };
+        signals.close();
+        let Some(signal) = ending else { return Ok(end) };
+        signals::obey(signal);
+        Err(Failure::Exit(128 + signal as u8))
+    }
+}
+
+/// The end of a pipe from which these bytes can be read.
+fn pipe_of(bytes: Vec<u8>) -> io::Result<OwnedFd> {
+    let (mut writer, reader) = tokio::net::unix::pipe::pipe()?;
+    // A command that does not read its input does not want it.
+    tokio::spawn(async move { writer.write_all(&bytes).await });
+    reader.into_blocking_fd()
+}

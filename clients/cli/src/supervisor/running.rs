@@ -1,0 +1,276 @@
+//! A command from its start to the end of its process group.
+//!
+//! Signals are sent before anything is said of them: writing to standard error may block.
+
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal::{self, SIGCONT, SIGKILL, SIGTERM};
+
+use super::children::{CHANGED, Child};
+use super::gate::Gate;
+use super::lease::{Lease, STEP, Verdict};
+use super::signals::{ENDING, Signals};
+use super::watchdog::Watchdog;
+
+/// SIGTERM is held back for so long, to see whether its sender reaches the command by itself. What a command leaves
+/// behind has the same time to finish, or to leave the group as a daemon does.
+const HOLD_BACK: Duration = Duration::from_millis(200);
+/// A SIGTERM that the command got longer than this before ours was another one.
+const SAME_SIGNAL: Duration = Duration::from_secs(2);
+/// What is left of a group so long after SIGKILL is not ours to kill.
+const DYING: Duration = Duration::from_secs(1);
+
+pub struct Rules<'a> {
+    pub lease: Option<Lease<'a>>,
+    /// From SIGTERM to SIGKILL.
+    pub grace: Duration,
+    /// If it exits by itself, the rest of its group is left alone.
+    pub may_leave_processes: bool,
+}
+
+/// How a command has ended.
+#[derive(Debug, Clone, Copy)]
+pub struct End {
+    pub status: ExitStatus,
+    /// Its lease did not last to the end.
+    pub is_lost: bool,
+    /// The program could not be executed. That has been said, and the code is 126 or 127.
+    pub never_ran: bool,
+    /// As far as we know, it was sent SIGTERM.
+    pub got_sigterm: bool,
+}
+
+impl End {
+    /// The exit code as a shell would tell it: 128 + signal if it was killed.
+    pub fn code(self) -> u8 {
+        code(self.status)
+    }
+}
+
+fn code(status: ExitStatus) -> u8 {
+    let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
+    u8::try_from(code & 0xff).unwrap_or(1)
+}
+
+/// A command that was started. It is looked after while [`Running::ended`] is awaited. Dropping it kills the group.
+pub struct Running<'a> {
+    pid: i32,
+    phase: Phase<'a>,
+}
+
+enum Phase<'a> {
+    Alive(Box<Group<'a>>),
+    Ended(End),
+}
+
+impl<'a> Running<'a> {
+    pub(super) fn begin(
+        child: Child,
+        gate: Gate,
+        watchdog: Watchdog,
+        rules: Rules<'a>,
+        input: BorrowedFd,
+    ) -> io::Result<Self> {
+        let pid = child.pid().as_raw();
+        let (sigterm, verdict) = (Sigterm::NotAsked, Verdict::Fine);
+        let mut group =
+            Group { child, gate, watchdog, rules, sigterm, kill_at: None, verdict, is_over: false };
+        group.follow_lease();
+        group.gate.open(input)?;
+        Ok(Self { pid, phase: Phase::Alive(Box::new(group)) })
+    }
+
+    pub fn pid(&self) -> i32 {
+        self.pid
+    }
+
+    /// Send the group a signal that we have just got. The first SIGTERM is left out if the command got it, too.
+    pub fn pass_on(&mut self, signal: Signal) {
+        self.pass_on_from(Instant::now(), signal);
+    }
+
+    /// The same for a signal that we got earlier.
+    pub fn pass_on_from(&mut self, received: Instant, signal: Signal) {
+        let Phase::Alive(group) = &mut self.phase else { return };
+        match (signal, group.sigterm) {
+            (SIGTERM, Sigterm::NotAsked) => group.sigterm = Sigterm::HeldBack(received),
+            (SIGKILL, _) => group.kill(),
+            _ => group.signal(signal),
+        }
+    }
+
+    /// SIGTERM, and SIGKILL after the grace.
+    pub fn stop(&mut self) {
+        if let Phase::Alive(group) = &mut self.phase {
+            group.stop();
+        }
+    }
+
+    /// Do what is due. Answers how it has ended, once the group is gone and the terminal is back.
+    pub fn look(&mut self) -> Option<End> {
+        let end = match &mut self.phase {
+            Phase::Alive(group) => group.look()?,
+            Phase::Ended(end) => *end,
+        };
+        self.phase = Phase::Ended(end);
+        Some(end)
+    }
+
+    /// Look after it until it has ended. Nothing is lost if this is cancelled and called again.
+    pub async fn ended(&mut self) -> End {
+        loop {
+            let changed = CHANGED.notified();
+            if let Some(end) = self.look() {
+                return end;
+            }
+            let _ = tokio::time::timeout(STEP, changed).await;
+        }
+    }
+
+    /// The same, and meanwhile it gets the signals that we get.
+    pub async fn ended_passing_on(&mut self, signals: &Signals) -> End {
+        loop {
+            tokio::select! {
+                end = self.ended() => return end,
+                signal = signals.next() => self.pass_on(signal),
+            }
+        }
+    }
+}
+
+/// The first SIGTERM.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sigterm {
+    NotAsked,
+    /// Since when.
+    HeldBack(Instant),
+    Done,
+}
+
+struct Group<'a> {
+    child: Child,
+    gate: Gate,
+    watchdog: Watchdog,
+    rules: Rules<'a>,
+    sigterm: Sigterm,
+    kill_at: Option<Instant>,
+    /// The worst that has been carried out.
+    verdict: Verdict,
+    is_over: bool,
+}
+
+impl Group<'_> {
+    fn look(&mut self) -> Option<End> {
+        // In this order: a lease that is good after the end was seen was good at the end.
+        let status = self.child.status();
+        let is_empty = status.is_some() && self.child.group_is_empty();
+        let is_watched = self.watchdog.listen();
+        self.follow_lease();
+        if self.killed_for().is_some() {
+            self.kill();
+        } else if !is_watched {
+            self.kill();
+            say!("coracle: the watchdog is gone, killing the command");
+        }
+        self.send_sigterm_if_due();
+
+        let status = status?;
+        let may_stay = self.rules.may_leave_processes && status.code().is_some() && self.kill_at.is_none();
+        self.is_over = is_empty || may_stay || self.killed_for().is_some_and(|time| time > DYING);
+        if !self.is_over {
+            if status.signal() == Some(SIGKILL as i32) {
+                self.kill();
+            } else {
+                self.stop();
+            }
+            return None;
+        }
+        Some(End {
+            status,
+            is_lost: self.verdict != Verdict::Fine,
+            never_ran: self.gate.has_failed(),
+            got_sigterm: self.watchdog.got_sigterm.is_some() || code(status) == 128 + SIGTERM as u8,
+        })
+    }
+
+    fn follow_lease(&mut self) {
+        let lease = self.rules.lease;
+        // After Ctrl-Z a renewal is overdue. If little time is left, the command stays suspended until that is answered.
+        let runs = self.child.resume(|| lease.is_none_or(|lease| lease.verdict() == Verdict::Fine));
+        let Some(lease) = lease else { return };
+        self.watchdog.set_deadline(lease.deadline());
+        let verdict = if self.watchdog.has_struck { Verdict::Kill } else { lease.verdict() };
+        match (self.verdict, verdict) {
+            (Verdict::Fine | Verdict::Terminate, Verdict::Kill) => self.kill(),
+            (Verdict::Fine, Verdict::Terminate) if runs && !self.child.group_is_empty() => {
+                self.sigterm = Sigterm::Done;
+                self.signal(SIGTERM);
+                say!("coracle: losing the claim, stopping the command");
+            }
+            _ => return,
+        }
+        self.verdict = verdict;
+    }
+
+    fn send_sigterm_if_due(&mut self) {
+        let Sigterm::HeldBack(since) = self.sigterm else { return };
+        if self.watchdog.got_sigterm.is_some_and(|at| at + SAME_SIGNAL > since) {
+            self.sigterm = Sigterm::Done;
+        } else if since.elapsed() >= HOLD_BACK {
+            self.sigterm = Sigterm::Done;
+            self.signal(SIGTERM);
+        }
+    }
+
+    fn signal(&self, signal: Signal) {
+        self.child.signal(signal);
+        // A process that is stopped does not end before it is continued.
+        if ENDING.contains(&signal) && self.rules.lease.is_none_or(|lease| lease.verdict() != Verdict::Kill) {
+            self.child.signal(SIGCONT);
+        }
+    }
+
+    fn stop(&mut self) {
+        let now = Instant::now();
+        if self.sigterm == Sigterm::NotAsked {
+            self.sigterm = Sigterm::HeldBack(now);
+        }
+        self.kill_at = self.kill_at.or(now.checked_add(self.rules.grace.saturating_add(HOLD_BACK)));
+    }
+
+    fn kill(&mut self) {
+        self.child.signal(SIGKILL);
+        if self.killed_for().is_none() {
+            self.kill_at = Some(Instant::now());
+        }
+    }
+
+    /// For how long SIGKILL has been due.
+    fn killed_for(&self) -> Option<Duration> {
+        Instant::now().checked_duration_since(self.kill_at?)
+    }
+}
+
+impl Drop for Group<'_> {
+    fn drop(&mut self) {
+        if !self.is_over {
+            self.kill();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exit_codes_of_children() {
+        for (raw, expected) in [(0, 0), (7 << 8, 7), (9, 137), (15, 143)] {
+            assert_eq!(code(ExitStatus::from_raw(raw)), expected);
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The controlling terminal, lent to a command's process group and taken back as it was.
+//!
+//! Taking it back happens from the background, which works only while SIGTTOU is blocked (tcsetpgrp(3)).
+
+use std::fs::File;
+
+use nix::errno::Errno;
+use nix::sys::signal::killpg;
+use nix::unistd::{Pid, tcgetpgrp, tcsetpgrp};
+use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
+
+pub struct Terminal {
+    device: File,
+    /// The supervisor's process group: the job that the shell knows.
+    owner: Pid,
+    /// The command's process group.
+    borrower: Pid,
+    /// The modes to go back to, while it is lent.
+    owners_modes: Option<Termios>,
+    /// The modes in which the command had it last.
+    borrowers_modes: Option<Termios>,
+}
+
+impl Terminal {
+    /// `None` if this process has no terminal.
+    pub fn open(owner: Pid, borrower: Pid) -> Option<Self> {
+        // Without /dev, it may still be the standard input.
+        let input = || rustix::io::fcntl_dupfd_cloexec(std::io::stdin(), 0).map(File::from);
+        let device = File::open("/dev/tty").or_else(|_| input()).ok()?;
+        tcgetpgrp(&device).ok()?;
+        Some(Self { device, owner, borrower, owners_modes: None, borrowers_modes: None })
+    }
+
+    pub fn is_with_owner(&self) -> bool {
+        tcgetpgrp(&self.device) == Ok(self.owner)
+    }
+
+    pub fn is_with_borrower(&self) -> bool {
+        // A command that is a shell passes it on, and may be killed before it has taken it back.
+        let is_abandoned = |group| self.owners_modes.is_some() && killpg(group, None) == Err(Errno::ESRCH);
+        tcgetpgrp(&self.device).is_ok_and(|group| group == self.borrower || is_abandoned(group))
+    }
+
+    /// Note the modes to go back to. In the background they are somebody else's.
+    pub fn note_modes(&mut self) {
+        if self.is_with_owner() {
+            self.owners_modes = tcgetattr(&self.device).ok();
+        }
+    }
+
+    /// Lend it, if the owner has it. Answers whether the command has it now.
+    pub fn lend(&mut self) -> bool {
+        if self.is_with_owner() {
+            self.note_modes();
+            let modes = self.borrowers_modes.take();
+            self.hand_to(self.borrower, modes.as_ref());
+        }
+        self.is_with_borrower()
+    }
+
+    /// Take it back, if the command has it. Answers whether it had.
+    pub fn take_back(&mut self) -> bool {
+        let had_it = self.is_with_borrower();
+        let modes = self.owners_modes.take();
+        if had_it {
+            self.borrowers_modes = tcgetattr(&self.device).ok();
+            self.hand_to(self.owner, modes.as_ref());
+        }
+        had_it
+    }
+
+    /// This fails if the terminal is closed or the group is gone, and then nobody misses it.
+    fn hand_to(&self, group: Pid, modes: Option<&Termios>) {
+        if let Some(modes) = modes {
+            let _ = tcsetattr(&self.device, OptionalActions::Now, modes);
+        }
+        let _ = tcsetpgrp(&self.device, group);
+    }
+}

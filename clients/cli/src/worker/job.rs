@@ -1,0 +1,116 @@
+//! One message: its command is run, and it is acknowledged or given back.
+
+use std::time::Duration;
+
+use coracle_client::{Job, LossReason, Nack, Queue};
+use tokio::sync::watch;
+
+use super::{Order, Work};
+use crate::connection::patiently;
+use crate::exit::Failure;
+use crate::supervisor::{Command, End, Lease, Signal};
+
+/// What a command exits with to say: try again later. (`EX_TEMPFAIL` of sysexits.)
+const TRY_LATER: u8 = 75;
+/// Who stops all our processes may reach the command first. So a failure counts only if we are not stopped within this,
+const DOUBT: Duration = Duration::from_millis(100);
+/// or within this if the command is known to have got SIGTERM.
+const DOUBT_AFTER_SIGTERM: Duration = Duration::from_secs(1);
+/// For how long a worker that is being stopped tries to settle a message.
+const LAST_CALL: Duration = Duration::from_millis(2500);
+
+/// Work on one message. Only what makes further work senseless is a failure.
+pub async fn work_on(
+    queue: &Queue,
+    job: Job,
+    work: &Work,
+    mut orders: watch::Receiver<Order>,
+) -> Result<(), Failure> {
+    let (nack, result) = match run(queue, &job, work, &mut orders).await {
+        Err(failure) => (Some(uncounted("the command could not be started")), Err(failure)),
+        Ok(end) if end.never_ran => {
+            (Some(uncounted("the command could not be started")), Err(Failure::Exit(end.code())))
+        }
+        Ok(end) if end.code() == 0 => (None, Ok(())),
+        Ok(end) if end.is_lost => {
+            let reason = tokio::time::timeout(DOUBT, job.lost()).await.unwrap_or(LossReason::OutOfTime);
+            say!("coracle: delivery lost, killing the command: {reason} message={}", job.message().id);
+            return Ok(());
+        }
+        Ok(end) => (Some(after_failure(end, work, &mut orders).await), Ok(())),
+    };
+    settle(queue, &job, nack.as_ref(), &mut orders).await;
+    result
+}
+
+async fn run(
+    queue: &Queue,
+    job: &Job,
+    work: &Work,
+    orders: &mut watch::Receiver<Order>,
+) -> Result<End, Failure> {
+    let valid_for = || job.valid_for();
+    let mut running = Command::new(&work.command)
+        .env("CORACLE_QUEUE", queue.name())
+        .env("CORACLE_MESSAGE_ID", &job.message().id)
+        .env("CORACLE_DELIVERIES", job.message().deliveries.to_string())
+        .env("CORACLE_RECEIPT", job.receipt())
+        .input(job.bytes().to_vec())
+        .lease(Lease { valid_for: &valid_for, ttl: valid_for(), warning: Duration::ZERO })
+        .grace(work.grace.into())
+        .start()
+        .await?;
+    loop {
+        tokio::select! {
+            end = running.ended() => return Ok(end),
+            Ok(()) = orders.changed() => match *orders.borrow_and_update() {
+                Order::Work | Order::Finish => {}
+                Order::Stop => running.stop(),
+                Order::Kill => running.pass_on(Signal::SIGKILL),
+            },
+        }
+    }
+}
+
+/// How the message of a command that did not end with 0 goes back.
+async fn after_failure(end: End, work: &Work, orders: &mut watch::Receiver<Order>) -> Nack {
+    let doubt = if end.got_sigterm { DOUBT_AFTER_SIGTERM } else { DOUBT };
+    if tokio::time::timeout(doubt, stopped(orders)).await.is_ok() {
+        return uncounted("the worker was stopped");
+    }
+    let delay = (end.code() == TRY_LATER).then(|| work.retry_delay.into());
+    Nack { delay, reason: Some(format!("exit code {}", end.code())), ..Nack::default() }
+}
+
+fn uncounted(reason: &str) -> Nack {
+    Nack { uncounted: true, delay: Some(Duration::ZERO), reason: Some(reason.to_owned()), ..Nack::default() }
+}
+
+async fn stopped(orders: &mut watch::Receiver<Order>) {
+    let _ = orders.wait_for(|order| *order >= Order::Stop).await;
+}
+
+/// Give the message back, or without a `nack` acknowledge it. That is tried for as long as the delivery is ours.
+async fn settle(queue: &Queue, job: &Job, nack: Option<&Nack>, orders: &mut watch::Receiver<Order>) {
+    let settled = patiently(|| async {
+        let receipts = vec![job.receipt().to_owned()];
+        match nack {
+            Some(nack) => queue.nack(receipts, nack).await,
+            None => queue.ack(receipts).await,
+        }
+    });
+    let given_up = async {
+        tokio::select! {
+            _ = job.lost() => {}
+            () = stopped(orders) => {}
+        }
+        tokio::time::sleep(LAST_CALL).await;
+    };
+    let id = &job.message().id;
+    tokio::select! {
+        settled = settled => if let Err(error) = settled {
+            say!("coracle: {error} message={id}");
+        },
+        () = given_up => say!("coracle: no node answered in time message={id}"),
+    }
+}

@@ -1,0 +1,78 @@
+//! As the first process of a container. Where namespaces cannot be made these say so and prove nothing.
+
+use coracle_tests::node::Node;
+use rustix::process::Signal;
+
+use super::scene::{Process, Scene, children, eventually, parent, send, status};
+
+const CONTAINER: &str = "unshare --map-root-user --pid --fork --kill-child --mount-proc";
+
+async fn scene() -> Option<Scene> {
+    let scene = Scene::new().await;
+    if scene.start(&format!("{CONTAINER} true")).code().await != Some(0) {
+        eprintln!("skipped: no namespaces here: {}", scene.read("said"));
+        return None;
+    }
+    Some(scene)
+}
+
+/// The first process of the container, once it blocks or catches SIGTERM. The kernel drops what comes before.
+async fn first(container: &Process) -> i32 {
+    let listens = |pid: &i32| {
+        let mask =
+            |name| status(*pid, name).and_then(|mask| u64::from_str_radix(&mask, 16).ok()).unwrap_or(0);
+        status(*pid, "Name").as_deref() == Some("coracle") && (mask("SigBlk") | mask("SigCgt")) & 1 << 14 != 0
+    };
+    eventually("it listens for SIGTERM", || children(container.pid()).iter().any(listens)).await;
+    children(container.pid())[0]
+}
+
+#[tokio::test]
+async fn the_first_process_can_be_stopped() {
+    let Some(scene) = scene().await else { return };
+    for (verb, signal, code) in [
+        ("kv watch a", Signal::INT, 130),
+        ("events", Signal::TERM, 143),
+        ("queue receive q --wait 5m", Signal::TERM, 143),
+        ("service watch web", Signal::TERM, 143),
+    ] {
+        let mut container = scene.start(&format!("{CONTAINER} coracle {verb}"));
+        send(first(&container).await, signal);
+        assert_eq!(container.code().await, Some(code), "{verb}");
+    }
+
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let node = Node::new("n2", scene.cluster.folder());
+    let mut container = scene.start(&format!(
+        "{CONTAINER} coracle serve --data n2 --listen {} --peer-listen {} --join http://{}",
+        node.address(),
+        node.peer_address(),
+        silent.local_addr().expect("an address")
+    ));
+    let _asked = tokio::time::timeout(coracle_tests::wait::PATIENCE, silent.accept()).await.expect("it asks");
+    send(first(&container).await, Signal::TERM);
+    assert_eq!(container.code().await, Some(0));
+}
+
+#[tokio::test]
+async fn the_first_process_collects_orphans() {
+    let Some(scene) = scene().await else { return };
+    scene.run("coracle queue send q x").await;
+    scene.script("daemon", "setsid ./step & until [ -s step.pid ]; do sleep 0.05; done");
+    let (mut container, _) = scene.start_job(&format!("{CONTAINER} coracle queue work q -- ./daemon")).await;
+    let worker = first(&container).await;
+    scene.queue_has("length", 0).await;
+    let orphan = *children(worker).first().expect("what has left the group lives on");
+    scene.run("touch go").await;
+    eventually("no zombie is left", || parent(orphan).is_none()).await;
+    send(worker, Signal::TERM);
+    assert_eq!(container.code().await, Some(0));
+}
+
+#[tokio::test]
+async fn a_command_runs_without_proc() {
+    let Some(scene) = scene().await else { return };
+    scene.script("bare", "mount -t tmpfs none /proc && exec coracle lock x --ttl 5m -- sh -c 'exit 7'");
+    assert_eq!(scene.start(&format!("{CONTAINER} ./bare")).code().await, Some(7));
+    scene.run("coracle lock x --wait 0 -- true").await;
+}

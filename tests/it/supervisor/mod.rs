@@ -1,0 +1,11 @@
+//! Commands that run others, with real processes, signals and terminals. They look into `/proc`.
+#![cfg(target_os = "linux")]
+
+mod containers;
+mod deaths;
+mod losses;
+mod scene;
+mod shell;
+mod signals;
+mod terminals;
+mod workers;

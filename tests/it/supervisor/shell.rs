@@ -1,0 +1,74 @@
+//! An interactive bash at a pseudo-terminal.
+
+use std::fs::File;
+use std::io::{Read, Write};
+
+use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
+
+use super::scene::{Process, Scene, eventually};
+
+pub const CTRL_C: &str = "\x03";
+pub const CTRL_Z: &str = "\x1a";
+
+pub struct Shell {
+    terminal: Option<File>,
+    screen: String,
+    /// How much of the screen has been expected.
+    seen: usize,
+    _bash: Process,
+}
+
+impl Shell {
+    /// `None`, with the reason printed, where a tool is missing.
+    pub async fn open(scene: &Scene) -> Option<Self> {
+        if scene.start("setsid --wait bash -c true").code().await != Some(0) {
+            eprintln!("skipped: needs bash and setsid");
+            return None;
+        }
+        let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+        let terminal = openpt(flags).expect("a terminal");
+        unlockpt(&terminal).expect("unlocked");
+        fcntl_setfl(&terminal, OFlags::NONBLOCK).expect("not blocking");
+        let mut bash =
+            scene.command("exec setsid --ctty env PS1=prompt: bash --norc --noediting -i -b >&0 2>&0");
+        bash.env("HISTFILE", "").env("LC_ALL", "C");
+        bash.stdin(ioctl_tiocgptpeer(&terminal, flags).expect("its other end"));
+        let mut shell = Self {
+            terminal: Some(terminal.into()),
+            screen: String::new(),
+            seen: 0,
+            _bash: Process::of(&mut bash),
+        };
+        shell.shows("prompt:").await;
+        Some(shell)
+    }
+
+    pub fn keys(&mut self, keys: &str) {
+        self.terminal.as_ref().expect("open").write_all(keys.as_bytes()).expect("typed");
+    }
+
+    /// Waits for a text behind the one that was last waited for.
+    pub async fn shows(&mut self, text: &str) {
+        eventually(&format!("the screen shows {text:?}"), || {
+            let mut more = Vec::new();
+            let _ = self.terminal.as_ref().expect("open").read_to_end(&mut more);
+            self.screen.push_str(&String::from_utf8_lossy(&more));
+            self.screen[self.seen..].find(text).inspect(|at| self.seen += at + text.len()).is_some()
+        })
+        .await;
+    }
+
+    /// Closes the window.
+    pub fn hang_up(&mut self) {
+        self.terminal = None;
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("--- the screen\n{}", self.screen);
+        }
+    }
+}

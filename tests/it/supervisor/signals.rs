@@ -1,0 +1,72 @@
+//! Which signals reach the command, and how often.
+
+use std::os::unix::process::ExitStatusExt;
+
+use rustix::process::Signal;
+
+use super::scene::{Scene, children, is_gone, send};
+
+/// Writes down its signals. After SIGTERM it drains for a second.
+const SERVER: &str = "trap 'echo term >>got' TERM; trap 'echo usr1 >>got' USR1; : >got; echo $$ >step.pid
+    while [ -e step ] && ! grep -q term got; do sleep 0.05; done
+    for i in 1 2 3 4 5 6 7 8 9 10; do sleep 0.1; done";
+
+/// Many servers take a second SIGTERM for "give up".
+#[tokio::test]
+async fn sigterm_arrives_once_whoever_it_is_sent_to() {
+    let once = async |verb: &str, to_all: bool| {
+        let scene = Scene::new().await;
+        scene.script("server", SERVER);
+        let (mut supervisor, _) = scene.start_job(&format!("coracle {verb} -- ./server")).await;
+        if to_all {
+            for child in children(supervisor.pid()) {
+                send(child, Signal::TERM);
+            }
+            // Or the kernel might make one signal of the two.
+            scene.has("got", "term").await;
+        }
+        supervisor.signal(Signal::TERM);
+        assert_eq!(supervisor.code().await, Some(0));
+        assert_eq!(scene.read("got"), "term\n", "{verb} {to_all}");
+    };
+    for verb in ["lock x", "service register web --port 80"] {
+        tokio::join!(once(verb, true), once(verb, false));
+    }
+}
+
+#[tokio::test]
+async fn nohup_keeps_the_hangup_away() {
+    let scene = Scene::new().await;
+    scene.script("server", SERVER);
+    let (lock, _) = scene.start_job("nohup coracle lock x -- ./server").await;
+    for pid in [vec![lock.pid()], children(lock.pid())].concat() {
+        send(pid, Signal::HUP);
+    }
+    lock.signal(Signal::USR1);
+    scene.has("got", "usr1").await;
+
+    scene.run("coracle queue send q x").await;
+    let (worker, _) = scene.start_job("nohup coracle queue work q -- ./job").await;
+    worker.signal(Signal::HUP);
+    scene.run("coracle queue send q y").await;
+    scene.run("touch go").await;
+    scene.queue_has("length", 0).await;
+}
+
+/// A script starts `coracle … &` with SIGINT ignored.
+#[tokio::test]
+async fn sigint_is_passed_on_in_the_background_of_a_script() {
+    let scene = Scene::new().await;
+    let (mut lock, _) = scene.start_job("env --ignore-signal=INT coracle lock x -- ./job").await;
+    lock.signal(Signal::INT);
+    assert_eq!(lock.code().await, Some(130));
+}
+
+#[tokio::test]
+async fn a_watch_ends_its_command_and_then_itself() {
+    let scene = Scene::new().await;
+    let (mut watch, step) = scene.start_job("coracle service watch web -- ./job").await;
+    watch.signal(Signal::TERM);
+    assert_eq!(watch.status().await.signal(), Some(15));
+    assert!(is_gone(step));
+}

@@ -1,0 +1,127 @@
+//! At a terminal, a command under the supervisor behaves as it does without.
+
+use rustix::process::Signal;
+
+use super::scene::{Scene, children, eventually, gone, is_stopped, parent, send, status};
+use super::shell::{CTRL_C, CTRL_Z, Shell};
+
+const ASK: &str = "echo asking; read answer </dev/tty; echo got-$answer";
+
+#[tokio::test]
+async fn in_the_background_it_runs_until_the_command_needs_the_terminal() {
+    let scene = Scene::new().await;
+    let Some(mut shell) = Shell::open(&scene).await else { return };
+    scene.script("ask", ASK);
+    for line in ["lock x --ttl 5m", "service register web --port 80"] {
+        shell.keys(&format!("coracle {line} -- true &\n"));
+        shell.shows("Done").await;
+        shell.keys(&format!("coracle {line} -- ./ask &\n"));
+        shell.shows("Stopped").await;
+        shell.keys("fg; echo code=$?\nyes\n");
+        shell.shows("got-yes").await;
+        shell.shows("code=0").await;
+    }
+}
+
+#[tokio::test]
+async fn a_script_gets_the_terminal_back_as_it_was() {
+    let scene = Scene::new().await;
+    let Some(mut shell) = Shell::open(&scene).await else { return };
+    scene.script("ask", ASK);
+    scene.script(
+        "script",
+        "was=$(stty -g); coracle lock x -- sh -c 'stty raw -echo; kill -9 $$'; [ $was = $(stty -g) ] && ./ask
+         coracle lock x -- sh -c 'stty -echo; ./job'; ./step; [ $was = $(stty -g) ] && ./ask",
+    );
+    shell.keys("./script\n");
+    shell.shows("asking").await;
+    shell.keys("one\n");
+    shell.shows("got-one").await;
+    // Also from the watchdog.
+    let mut supervisor = scene.pid("step.pid").await;
+    while status(supervisor, "Name").as_deref() != Some("coracle") {
+        supervisor = parent(supervisor).expect("a parent");
+    }
+    let children = children(supervisor);
+    send(supervisor, Signal::KILL);
+    for child in children {
+        gone(child).await;
+    }
+    scene.run("touch go").await;
+    shell.keys("two\n");
+    shell.shows("got-two").await;
+}
+
+#[tokio::test]
+async fn ctrl_z_suspends_all_and_ctrl_c_ends_all() {
+    let scene = Scene::new().await;
+    let Some(mut shell) = Shell::open(&scene).await else { return };
+    // The command has the terminal; the supervisor has it.
+    for redirection in ["", ">/dev/null"] {
+        scene.run("rm -f step.pid").await;
+        shell.keys(&format!("coracle lock x --ttl 5m -- ./job {redirection}\n"));
+        let step = scene.pid("step.pid").await;
+        shell.keys(CTRL_Z);
+        shell.shows("Stopped").await;
+        eventually("the step is stopped", || is_stopped(step)).await;
+        shell.keys("fg; echo code=$?\n");
+        eventually("the step goes on", || !is_stopped(step)).await;
+        shell.keys(CTRL_C);
+        shell.shows("code=130").await;
+        scene.run("coracle lock x --wait 0 -- true").await;
+    }
+}
+
+#[tokio::test]
+async fn what_was_suspended_beyond_its_ttl_does_not_go_on() {
+    let scene = Scene::new().await;
+    let Some(mut shell) = Shell::open(&scene).await else { return };
+    scene.script("ask", "trap 'echo >continued' CONT; echo asking; read answer");
+    shell.keys("coracle lock x --ttl 3s -- ./ask\n");
+    shell.shows("asking").await;
+    shell.keys(CTRL_Z);
+    shell.shows("Stopped").await;
+    scene.run("coracle lock x -- true").await;
+    shell.keys("fg; echo code=$?\n");
+    shell.shows("code=125").await;
+    assert!(!scene.path("continued").exists());
+}
+
+/// The shell continues it, and the command would read from the background and suspend all again.
+#[tokio::test]
+async fn a_suspended_job_can_be_killed() {
+    let scene = Scene::new().await;
+    let Some(mut shell) = Shell::open(&scene).await else { return };
+    shell.keys("coracle lock x --ttl 5m -- cat &\n");
+    shell.shows("Stopped").await;
+    shell.keys("kill %1\n");
+    shell.shows("Exit 143").await;
+    scene.run("coracle lock x --wait 0 -- true").await;
+}
+
+#[tokio::test]
+async fn in_a_pipeline_the_terminal_goes_to_who_reads_it() {
+    let scene = Scene::new().await;
+    let Some(mut shell) = Shell::open(&scene).await else { return };
+    scene.script("first", "read answer; echo $answer; ./job");
+    scene.script("pager", "read line; read key </dev/tty; echo got-$line-$key; touch go");
+    shell.keys("coracle lock x -- ./first | ./pager; echo code=$?\none\ntwo\n");
+    shell.shows("got-one-two").await;
+    shell.shows("code=0").await;
+    shell.keys("echo got-$(coracle lock x -- head -n 1)\nthree\n");
+    shell.shows("got-three").await;
+    scene.script("editor", "head -n 1 >$1");
+    shell.keys("VISUAL=./editor coracle kv edit a; echo got-$(coracle kv get a -o raw)\nfour\n");
+    shell.shows("got-four").await;
+}
+
+#[tokio::test]
+async fn a_closed_terminal_ends_the_command_and_frees_the_lock() {
+    let scene = Scene::new().await;
+    let Some(mut shell) = Shell::open(&scene).await else { return };
+    shell.keys("coracle lock x --ttl 5m -- ./job\n");
+    let step = scene.pid("step.pid").await;
+    shell.hang_up();
+    gone(step).await;
+    scene.run("coracle lock x -- true").await;
+}
