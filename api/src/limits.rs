@@ -26,6 +26,9 @@ pub struct Limits {
     pub session_ttl_default: Span,
     pub session_ttl_max: Span,
     pub holds_per_session_max: u64,
+    /// Requests of named claims by which one session wants one object.
+    #[serde(default)]
+    pub claims_per_hold_max: u64,
     pub waiters_per_object_max: u64,
     /// Requests that wait at one node.
     pub waiting_requests_max: u64,

@@ -33,7 +33,7 @@ use coracle_store::command::Attach;
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{
     Cause, Event, Family, Key, Level, Millis, Principal, Record, Refusal as StoreRefusal, Revision,
-    Selection, SessionId, Timestamp, Txn, View,
+    Selection, SessionId, Stake, Timestamp, Txn, View,
 };
 
 use crate::{Described, bounded, declared, lasting, names, sweep};
@@ -162,6 +162,12 @@ pub(crate) fn is_over(view: View<'_>, key: &Key) -> bool {
 #[must_use]
 pub fn arrival(name: &str, id: &str) -> Key {
     Room::new(name).member(id)
+}
+
+/// What one has that came, in a session or in none: its place in the line, or inside.
+#[must_use]
+pub fn stake(name: &str, id: &str, session: Option<SessionId>) -> Stake {
+    Stake::key(session, arrival(name, id))
 }
 
 /// What changes when all are out, or the one that left is lost.

@@ -17,7 +17,7 @@ use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
     Cause, ContentType, Event, Family, Key, Level, Principal, Record, Refusal as StoreRefusal, Revision,
-    Selection, SessionId, Timestamp, Txn, Value, View,
+    Selection, SessionId, Stake, Timestamp, Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -219,6 +219,12 @@ pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) ->
 pub fn led(event: &Event) -> Option<Option<Leader>> {
     let (_, _, part) = Election::of(&event.key)?;
     (part == Part::Other(LEADER)).then(|| event.record.as_ref().map(|record| decoded(&record.value)))
+}
+
+/// What a session has of an election: its hold, or its place in the line.
+#[must_use]
+pub fn stake(name: &str, session: SessionId) -> Stake {
+    Stake::under(session, names::object(FAMILY, name))
 }
 
 pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {

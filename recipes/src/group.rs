@@ -19,7 +19,7 @@ use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
 use coracle_store::{
     Cause, ContentType, Event, Family, Key, Principal, Record, Refusal as StoreRefusal, Revision, Selection,
-    SessionId, Timestamp, Txn, Value, View,
+    SessionId, Stake, Timestamp, Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -164,6 +164,12 @@ pub fn turning_points(group: &str) -> Selection {
 #[must_use]
 pub fn selection_of(group: &str, id: &str) -> Selection {
     Selection::Key(member_key(group, id))
+}
+
+/// A member, for as long as it is there in this session.
+#[must_use]
+pub fn stake(group: &str, id: &str, session: SessionId) -> Stake {
+    Stake::key(Some(session), member_key(group, id))
 }
 
 /// The member as an event leaves it; `None` if it left, or the event is not of a member.

@@ -288,6 +288,10 @@ impl coracle_store::Program for Recipes {
         timer::next(view)
     }
 
+    fn is_over(&self, view: View<'_>, key: &Key) -> bool {
+        is_over(view, key)
+    }
+
     fn drains(&self, operation: &[u8]) -> bool {
         minicbor::decode(operation).is_ok_and(|operation| drains(&operation))
     }

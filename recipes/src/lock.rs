@@ -26,7 +26,7 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::{
     Cause, Event, Family, Key, Principal, Record, Refusal as StoreRefusal, Revision, Selection, SessionId,
-    Timestamp, Txn, View,
+    Stake, Timestamp, Txn, View,
 };
 
 use crate::line::{Claimed, Counts, Line, Part, Terms};
@@ -145,6 +145,12 @@ pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<Shown> {
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
+}
+
+/// What a session has of a lock: its hold, or its place in the line.
+#[must_use]
+pub fn stake(name: &str, session: SessionId) -> Stake {
+    Stake::under(session, names::object(FAMILY, name))
 }
 
 pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {

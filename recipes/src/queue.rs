@@ -64,7 +64,7 @@ use keys::{Keys, Part};
 pub use keys::{MessageId, Ticket};
 pub use look::{
     Consumer, Found, Item, OneConsumer, Standing, State, Statistics, Turn, ahead, consumer, consumers, find,
-    flights, moved, of_messages, said, watched_consumer,
+    flights, is_current, moved, of_messages, said, watched_consumer,
 };
 pub use operation::{
     Backoff, Config, Header, Kind, Message, Nack, Operation, Overflow, Receipt, Receipts, Receive, Send,
@@ -95,7 +95,7 @@ pub const HEADERS: usize = 32;
 /// The longest span a queue knows: delays, windows, retention.
 pub const SPAN: Millis = Millis(366 * 24 * 3_600_000);
 /// What a receiver that waited was assigned and does not collect in this time is given back.
-pub const COLLECT: Millis = Millis(15_000);
+pub const COLLECT: Millis = Millis(1_000);
 /// The shortest visibility.
 pub const VISIBILITY: Millis = Millis(1_000);
 

@@ -19,7 +19,7 @@ use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
 use coracle_store::{
     Cause, ContentType, Event, Family, Key, Level, Principal, Record, Refusal as StoreRefusal, Revision,
-    Selection, SessionId, Txn, View,
+    Selection, SessionId, Stake, Txn, View,
 };
 
 use crate::line::{self, Claimed, Counts, Line, Part, Terms, Waiter, decoded};
@@ -106,6 +106,12 @@ pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<Shown> {
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
+}
+
+/// What a session has of a semaphore: its hold, or its place in the line.
+#[must_use]
+pub fn stake(name: &str, session: SessionId) -> Stake {
+    Stake::under(session, names::object(FAMILY, name))
 }
 
 pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {

@@ -30,7 +30,8 @@ mod rows;
 use std::sync::Arc;
 
 use coracle_store::{
-    Cause, Event, Family, Key, Millis, Principal, Record, Refusal as StoreRefusal, Selection, Txn, View,
+    Cause, Event, Family, Key, Millis, Principal, Record, Refusal as StoreRefusal, Selection, SessionId,
+    Stake, Txn, View,
 };
 
 pub use filter::Filter;
@@ -82,6 +83,12 @@ pub fn prefix(service: &str) -> Vec<u8> {
 #[must_use]
 pub fn key(service: &str, id: &str) -> Key {
     Rows::new(service).instance_key(id)
+}
+
+/// An instance, for as long as it lives with this session.
+#[must_use]
+pub fn stake(service: &str, id: &str, session: SessionId) -> Stake {
+    Stake::key(Some(session), Rows::new(service).liveness_key(id))
 }
 
 /// Ids of the instances of a service, after `after`, at most `limit`, in order of their bytes.

@@ -72,6 +72,11 @@ async fn every_mutation_is_remembered_over_a_restart_of_all() {
     for (n, (method, path, body)) in calls.iter().enumerate() {
         let call = http.call(method.parse().expect("a method"), path).body(body.clone());
         let reply = call.header("idempotency-key", &format!("m{n}")).send().await.expect("an answer");
+        if path.starts_with("/v1/locks/l/acquire") {
+            // That grant is over: to say it again would be untrue.
+            assert_eq!(reply.code(), "session_expired", "{reply:?}");
+            continue;
+        }
         assert_eq!(reply.status, answers[n].status, "{reply:?}");
         assert_eq!(without_validity(&reply.json()), without_validity(&answers[n].json()), "{reply:?}");
         assert_eq!(reply.header("idempotency-replayed"), "true", "{reply:?}");

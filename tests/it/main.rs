@@ -4,6 +4,7 @@ mod bad_input;
 mod bad_meetings;
 mod barriers;
 mod bench;
+mod claims;
 mod commands;
 mod corruption;
 mod crash;

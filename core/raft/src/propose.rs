@@ -191,22 +191,22 @@ impl Inner {
     /// Does this command only give things back? Looked at only under pressure.
     fn drains(&self, command: &Bytes) -> bool {
         let Ok(command) = Command::decode(command) else { return false };
+        let drains = |operation| match operation {
+            Operation::Delete(_) | Operation::DeleteRange(_) | Operation::CloseSession(_) => true,
+            Operation::Program(bytes) => self.shared.read().store.program_drains(&bytes),
+            Operation::Put(_)
+            | Operation::Append(_)
+            | Operation::Get(_)
+            | Operation::OpenSession(_)
+            | Operation::UpdateSession(_) => false,
+        };
         match command.action {
             Action::Expire(_) | Action::Compact(_) | Action::Advance => true,
-            Action::Noop
-            | Action::Doubt(..)
-            | Action::Configure(_)
-            | Action::Raise(_)
-            | Action::Transaction(_) => false,
-            Action::One(operation) => match operation {
-                Operation::Delete(_) | Operation::DeleteRange(_) | Operation::CloseSession(_) => true,
-                Operation::Program(bytes) => self.shared.read().store.program_drains(&bytes),
-                Operation::Put(_)
-                | Operation::Append(_)
-                | Operation::Get(_)
-                | Operation::OpenSession(_)
-                | Operation::UpdateSession(_) => false,
-            },
+            Action::Doubt(..) | Action::Configure(_) | Action::Raise(_) | Action::Transaction(_) => false,
+            // With a key it is how a repeated receive takes its messages over.
+            Action::Noop => command.idempotency.is_some(),
+            Action::One(operation) => drains(operation),
+            Action::Claim(claiming) => claiming.operation.is_none_or(drains),
         }
     }
 

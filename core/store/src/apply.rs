@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use crate::claim::{self, ClaimId, Step};
 use crate::command::{Action, Command, Comparison, Condition, Operation, Principal, Transaction};
 use crate::ids::{Key, Timestamp};
+use crate::level::Level;
 use crate::limits::{IDEMPOTENCY_KEY_BYTES, OPERATIONS, TRANSACTION_KEYS};
 use crate::operations::{bounded, check_key, written_once};
 use crate::program::Program;
@@ -53,11 +55,35 @@ fn run(
     action: Action,
 ) -> Result<Outcome, Refusal> {
     check_guards(View::of(state), program, guards)?;
+    match action {
+        Action::Claim(claiming) if state.level >= Level::THREE => {
+            let spared =
+                matches!(claiming.step, Step::Withdraw | Step::Abandon).then_some(claiming.asker.claim);
+            claim::take_step(state, program, *claiming, |state, operation| {
+                change(state, program, who, Action::One(operation), spared)
+            })
+        }
+        action => change(state, program, who, action, None),
+    }
+}
+
+/// Do an action whole, as one revision, or not at all. For `spared` see [`claim::end_stakes`].
+fn change(
+    state: &mut State,
+    program: &dyn Program,
+    who: &Principal,
+    action: Action,
+    spared: Option<ClaimId>,
+) -> Result<Outcome, Refusal> {
+    let before = state.revision;
     let mut entry = Entry { txn: Txn::begin(state, who), program, who, removable: None };
     let result = entry.act(action);
     match &result {
         Ok(_) => entry.txn.commit(),
         Err(_) => entry.txn.roll_back(),
+    }
+    if state.revision > before {
+        claim::end_stakes(state, program, spared);
     }
     result
 }
@@ -95,6 +121,8 @@ impl Entry<'_> {
                 self.txn.state.level = self.txn.state.level.max(level);
                 Ok(Outcome::None)
             }
+            // Below its level it is what it is to a build that does not know it.
+            Action::Claim(_) => Err(Refusal::Malformed),
             Action::Advance => {
                 self.stall();
                 self.program.advance(&mut self.txn);

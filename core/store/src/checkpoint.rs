@@ -31,7 +31,7 @@ pub enum Table {
     Keys = 1,
     /// First revision of a chunk (8 bytes, big endian) → encoded changes. A chunk is written once.
     Changes = 2,
-    /// Remembered replies, many a row; of former levels principal and idempotency key → reply.
+    /// Remembered replies, many a row; of former levels principal and idempotency key → reply. Then the askers of claims.
     Replies = 3,
 }
 
@@ -280,7 +280,8 @@ impl State {
     pub(crate) fn take_delta(&mut self) -> Delta {
         let head = self.head();
         let former_replies = std::mem::take(&mut self.replies.former.unsaved);
-        let replies = self.replies.take_rows();
+        let mut replies = self.replies.take_rows();
+        replies.extend(self.claims.take_rows());
         let dirty = head != self.unsaved.head
             || !self.unsaved.changes.is_empty()
             || !self.unsaved.forgotten.is_empty()
@@ -327,7 +328,7 @@ impl State {
             .collect();
         replies.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         rows.extend(replies);
-        rows.extend(self.replies.rows().map(|(key, saved)| {
+        rows.extend(self.replies.rows().chain(self.claims.rows()).map(|(key, saved)| {
             let mut value = Vec::new();
             saved.encode(&mut value);
             row(Table::Replies, key, value)

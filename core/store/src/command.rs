@@ -8,6 +8,7 @@ use std::sync::Arc;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
+use crate::claim::Claiming;
 use crate::ids::{Key, Millis, Revision, SessionId, Value};
 use crate::level::Level;
 use crate::record::ContentType;
@@ -95,6 +96,9 @@ pub enum Action {
     /// nothing; one that a node does not know stops it.
     #[n(8)]
     Raise(#[n(0)] Level),
+    /// One operation, as a step of a claim. From level 3 on.
+    #[n(9)]
+    Claim(#[n(0)] Box<Claiming>),
 }
 
 /// One session to expire or to doubt, as the leader last saw it.

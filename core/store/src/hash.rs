@@ -1,8 +1,8 @@
 //! The state hash: what every node must agree on at a revision.
 //!
 //! The hash of a state is built from the wrapping sum of its rows' hashes, so that one changed key costs two row
-//! hashes and never a scan. Only what a revision determines goes in: log time, compaction, settings and remembered
-//! replies may move without a new revision and stay out.
+//! hashes and never a scan. Only what a revision determines goes in: log time, compaction, settings, remembered
+//! replies and the askers of claims may move without a new revision and stay out.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 

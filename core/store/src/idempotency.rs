@@ -224,6 +224,7 @@ fn is_final(refusal: &Refusal) -> bool {
         | Refusal::IdempotencyKeyExpired(..)
         | Refusal::ReplyForgotten(_)
         | Refusal::TooManyKeys(_)
+        | Refusal::ClaimEnded
         | Refusal::GuardFailed(_)
         | Refusal::TooManyHolds(..)
         | Refusal::Program(_) => false,

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | 1 | format 1 |
 //! | 2 | each grant has its own token, no entry's time grows with what lies there |
+//! | 3 | requests are written down beside what they claim; a receiver has a second to collect its messages |
 //!
 //! `txn.level() < Level::TWO` asks for the rules of before. What they do stands together, in `former` modules, and goes
 //! when no log of that level has to be opened any more.
@@ -24,8 +25,9 @@ impl Level {
     /// Of a log in which nobody has raised it.
     pub const FIRST: Self = Self(1);
     pub const TWO: Self = Self(2);
+    pub const THREE: Self = Self(3);
     /// The highest that this build can apply.
-    pub const NEWEST: Self = Self::TWO;
+    pub const NEWEST: Self = Self::THREE;
 }
 
 impl Default for Level {

@@ -9,6 +9,7 @@
 mod apply;
 pub mod checkpoint;
 mod chunk;
+pub mod claim;
 pub mod command;
 pub mod excerpt;
 mod expiry;
@@ -36,6 +37,7 @@ pub mod txn;
 pub mod watch;
 
 pub use checkpoint::{Delta, Row, RowCursor, RowSource, Table};
+pub use claim::{Asker, ClaimId, Claiming, Stake, Step};
 pub use command::{Action, Attach, Command, Condition, Idempotency, Operation, Principal, Settings};
 pub use excerpt::Excerpt;
 pub use ids::{Family, Key, Millis, Revision, SessionId, Timestamp, Value};

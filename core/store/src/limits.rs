@@ -31,6 +31,8 @@ pub const TTL_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
 pub const LOCK_DELAY_MS: u64 = 60_000;
 /// Keys and claims attached to one session.
 pub const HOLDS: usize = 1_000;
+/// Requests of all claims by which one session wants one object; beyond it no other claim is taken.
+pub const CLAIMS: usize = 1_000;
 /// How long an idempotency record is kept at least, in milliseconds, as long as there is room.
 pub const IDEMPOTENCY_MS: u64 = 3_600_000;
 /// By how much one entry ages the records at most, in milliseconds.

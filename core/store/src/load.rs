@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::checkpoint::{Head, KeptRow, Table, split_reply_key};
 use crate::chunk;
+use crate::claim::{self, Claims};
 use crate::command::Principal;
 use crate::hash;
 use crate::history::History;
@@ -59,13 +60,14 @@ pub struct Loader {
     chunks: Vec<Vec<Change>>,
     former_replies: Vec<(Principal, Arc<str>, Kept)>,
     replies: Replies,
+    claims: Claims,
 }
 
 impl Loader {
     #[must_use]
     pub fn new(program: Box<dyn Program>) -> Self {
-        let (former_replies, replies) = (Vec::new(), Replies::default());
-        Self { program, head: None, keys: Vec::new(), chunks: Vec::new(), former_replies, replies }
+        let (former_replies, replies, claims) = (Vec::new(), Replies::default(), Claims::default());
+        Self { program, head: None, keys: Vec::new(), chunks: Vec::new(), former_replies, replies, claims }
     }
 
     /// Take one row.
@@ -103,6 +105,7 @@ impl Loader {
                 };
                 self.chunks.push(chunk::decode(value, &shared).map_err(unreadable)?);
             }
+            Table::Replies if claim::is_ours(key) => self.claims.load(key, value).ok_or("unreadable")?,
             Table::Replies if idempotency::is_ours(key) => {
                 self.replies.load(key, value).ok_or("unreadable, or not the next")?;
             }
@@ -136,6 +139,7 @@ impl Loader {
             keys: Keys::build(self.keys),
             history: History::after(head.compacted),
             replies: self.replies,
+            claims: self.claims,
             ..State::default()
         };
         let expected = u128::from_be_bytes(*head.hash);

@@ -43,6 +43,12 @@ pub trait Program: Send + Sync + 'static {
         None
     }
 
+    /// Whether a key only waits to be cleared away: what it stood for has ended.
+    fn is_over(&self, view: View<'_>, key: &Key) -> bool {
+        let _ = (view, key);
+        false
+    }
+
     /// Does this operation only give something back (release, acknowledge, delete)? Such operations are still taken
     /// when a node is overloaded or its disk is full.
     fn drains(&self, operation: &[u8]) -> bool {

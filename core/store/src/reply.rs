@@ -142,6 +142,9 @@ pub enum Refusal {
     /// One entry would remove more keys than this.
     #[n(14)]
     TooManyKeys(#[n(0)] u64),
+    /// The claim is over, or was never made.
+    #[n(15)]
+    ClaimEnded,
 }
 
 impl fmt::Display for Refusal {
@@ -167,6 +170,7 @@ impl fmt::Display for Refusal {
                 write!(f, "idempotency key expired carried={carried}ms forgotten={forgotten}ms")
             }
             Self::ReplyForgotten(revision) => write!(f, "done before, reply forgotten revision={revision}"),
+            Self::ClaimEnded => write!(f, "claim ended"),
             Self::TooManyKeys(limit) => write!(f, "too many keys to remove in one entry limit={limit}"),
         }
     }

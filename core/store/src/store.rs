@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::checkpoint::{Delta, Row, Unsaved};
+use crate::claim::Claims;
 use crate::command::Settings;
 use crate::hash;
 use crate::history::History;
@@ -32,6 +33,7 @@ pub struct State {
     pub(crate) sessions: Sessions,
     pub(crate) history: History,
     pub(crate) replies: Replies,
+    pub(crate) claims: Claims,
     pub(crate) unsaved: Unsaved,
     /// Where the events of an entry are gathered, only there to be reused.
     pub(crate) scratch: Vec<Event>,

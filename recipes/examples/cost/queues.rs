@@ -51,7 +51,7 @@ impl Queue {
     }
 
     fn receive(&mut self, max: u32) -> Vec<Receipt> {
-        let terms = Terms { max, visibility: Some(HOUR), bound: false, at_most_once: false };
+        let terms = Terms { max, visibility: Some(HOUR), bound: false, at_most_once: false, node: None };
         let (attach, acks) = (Attach::None, Vec::new());
         let receive = Receive { queue: "q".into(), terms, attach, wait: false, acks };
         let Outcome::Delivered(delivered) = self.run(Operation::Receive(receive)) else { panic!("refused") };
@@ -105,7 +105,7 @@ pub fn queues(count: usize, meter: &mut Meter) {
 pub fn waiters(count: usize, meter: &mut Meter) {
     let mut queue = Queue { stage: Stage::new() };
     let wait = |session: u64, line: usize| {
-        let terms = Terms { max: 1, visibility: Some(HOUR), bound: false, at_most_once: false };
+        let terms = Terms { max: 1, visibility: Some(HOUR), bound: false, at_most_once: false, node: None };
         let (attach, acks) = (Attach::Session(SessionId(session)), Vec::new());
         let queue = if line == 0 { "q".into() } else { format!("q{line}").into() };
         Any::Queue(Operation::Receive(Receive { queue, terms, attach, wait: true, acks }))

@@ -1,6 +1,6 @@
-//! What level 1 of the log did otherwise.
+//! What former levels of the log did otherwise.
 
-use coracle_store::{Refusal, Txn};
+use coracle_store::{Millis, Refusal, Txn};
 
 use super::desk::{Desk, Draft};
 use super::keys::{MessageId, Position};
@@ -8,6 +8,9 @@ use super::redrive::Letters;
 use super::state::Body;
 use super::{Outcome, decoded, look};
 use crate::queue::barrier::End;
+
+/// How long a receiver had to collect below level 3.
+pub(super) const COLLECT: Millis = Millis(15_000);
 
 /// A queue that was configured with the defaults was taken for one that nobody had configured.
 pub(super) fn stays(desk: &Desk<'_, '_>, queue: &str) -> bool {

@@ -1,12 +1,12 @@
 //! The line of receivers: whoever has waited longest gets what is ready.
 
-use coracle_store::{ContentType, Key, SessionId};
+use coracle_store::{ContentType, Key, Level, SessionId};
 
 use super::delivery::Failure;
 use super::desk::Desk;
 use super::keys::Ticket;
 use super::state::{Flight, Parcel, Waiter};
-use super::{COLLECT, decoded, encoded, receive, time};
+use super::{COLLECT, decoded, encoded, former, receive, time};
 
 /// What assigning may cost in an entry that has had enough to do: so who waits gets the first of a great many at once.
 const SHARE: usize = 500;
@@ -33,10 +33,22 @@ impl Desk<'_, '_> {
             self.delete(&key);
             self.head.waiting -= 1;
             let session = waiter.session;
-            let until = self.txn.now().after(COLLECT);
+            let collect = if self.txn.level() < Level::THREE { former::COLLECT } else { COLLECT };
+            let until = self.txn.now().after(collect);
             time::set_parcel(self.txn, &self.keys, ticket, until);
             let parcel = encoded(Parcel { waiter, messages, until });
             self.txn.put(self.keys.parcel(ticket), parcel, ContentType::Binary, Some(session));
+        }
+    }
+
+    /// A node has not collected for one of its receivers. The others would each hold a message up as long, so they leave
+    /// the line, a step of them. If the node lives they notice, and stand in line anew.
+    pub fn dismiss(&mut self, node: u64) {
+        let line = self.txn.view().under(self.keys.waiters()).take(crate::sweep::step(self.txn));
+        let theirs = line.filter(|(_, record)| decoded::<Waiter>(&record.value).terms.node == Some(node));
+        for key in theirs.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.delete(&key);
+            self.head.waiting -= 1;
         }
     }
 

@@ -250,6 +250,13 @@ pub fn ahead(view: View<'_>, queue: &str, ticket: Option<Ticket>) -> u64 {
     line.take_while(|(key, _)| own.as_ref().is_none_or(|own| *key < own)).count() as u64
 }
 
+/// Whether a receipt is of a delivery that has neither been settled nor come back.
+#[must_use]
+pub fn is_current(view: View<'_>, queue: &str, receipt: super::Receipt) -> bool {
+    let flight = view.get(&Keys::of_queue(view, queue).flight(receipt.id));
+    flight.is_some_and(|record| decoded::<Flight>(&record.value).delivery == receipt.delivery)
+}
+
 /// The keys of what a session has in flight in a queue: one that changes is settled.
 #[must_use]
 pub fn flights(view: View<'_>, queue: &str, session: SessionId) -> Vec<Key> {

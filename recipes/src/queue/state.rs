@@ -189,6 +189,9 @@ pub struct Terms {
     /// Delivered messages are gone: at most once.
     #[n(3)]
     pub at_most_once: bool,
+    /// The node through which it waits; told from level 3 on.
+    #[n(4)]
+    pub node: Option<u64>,
 }
 
 /// What a receiver in line was assigned.

@@ -61,13 +61,16 @@ fn time_out(desk: &mut Desk<'_, '_>, id: MessageId) {
     }
 }
 
-/// Whoever was assigned it has not come for it: it may have gone away before it knew that it was in line.
+/// Whoever was assigned it has not come for it: its node is down, or cut off.
 fn uncollected(desk: &mut Desk<'_, '_>, ticket: &[u8]) {
     let Some(ticket) = Ticket::from_bytes(ticket) else { return };
     let key = desk.keys.parcel(ticket);
     let Some(parcel) = desk.txn.get(&key).map(|record| decoded::<Parcel>(&record.value)) else { return };
     if parcel.until <= desk.txn.now() {
         desk.delete(&key);
+        if let Some(node) = parcel.waiter.terms.node {
+            desk.dismiss(node);
+        }
         receive::give_back(desk, ticket, &parcel);
     }
 }

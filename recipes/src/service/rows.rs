@@ -182,7 +182,7 @@ impl Rows {
 
     /// Hang the instance's liveness on a session, or on none.
     pub fn set_liveness(&self, txn: &mut Txn<'_>, id: &str, session: Option<SessionId>) {
-        let key = self.of(LIVENESS, id);
+        let key = self.liveness_key(id);
         match session {
             None => {
                 txn.delete(&key, Cause::Command);
@@ -227,6 +227,10 @@ impl Rows {
 
     pub fn instance_key(&self, id: &str) -> Key {
         self.of(INSTANCE, id)
+    }
+
+    pub fn liveness_key(&self, id: &str) -> Key {
+        self.of(LIVENESS, id)
     }
 
     fn of(&self, part: u8, id: &str) -> Key {

@@ -6,7 +6,7 @@ use coracle_store::command::Attach;
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{
     Cause, ContentType, Key, Level, Millis, Record, Refusal as StoreRefusal, Revision, SessionId, Timestamp,
-    Txn,
+    Txn, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -188,14 +188,21 @@ pub(super) fn settle(
     Ok(Outcome::Settled(settled, visibility))
 }
 
+/// Whether a receipt is of a delivery that has neither been settled nor come back.
+#[must_use]
+pub fn is_current(view: View<'_>, name: &Name, receipt: Receipt) -> bool {
+    let mut subscriber = name.subscriber();
+    subscriber.load(view).is_some() && current(view, &subscriber, receipt).is_some()
+}
+
 /// The delivery that a receipt is of, if it is still the current one.
 fn current(
-    txn: &Txn<'_>,
+    view: View<'_>,
     subscriber: &Subscriber<'_>,
     receipt: Receipt,
 ) -> Option<(Key, Arc<Record>, InFlight)> {
     let key = subscriber.in_flight(receipt.place);
-    let record = txn.get(&key)?.clone();
+    let record = view.get(&key)?.clone();
     let delivery: InFlight = decoded(&record.value);
     (delivery.delivered == receipt.delivered).then_some((key, record, delivery))
 }
@@ -207,7 +214,7 @@ fn take(
     subscription: &mut Subscription,
     receipt: Receipt,
 ) -> Option<InFlight> {
-    let (key, _, delivery) = current(txn, subscriber, receipt)?;
+    let (key, _, delivery) = current(txn.view(), subscriber, receipt)?;
     txn.delete(&key, Cause::Command);
     if let Some(at) = delivery.until {
         timer::clear(txn, at, FAMILY, &subscriber.alarm(receipt.place));
@@ -251,7 +258,7 @@ fn give_back(
 }
 
 fn renew(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>, receipt: Receipt, visibility: Millis) -> bool {
-    let Some((key, record, mut delivery)) = current(txn, subscriber, receipt) else { return false };
+    let Some((key, record, mut delivery)) = current(txn.view(), subscriber, receipt) else { return false };
     let at = txn.now().after(visibility);
     if let Some(old) = delivery.until.replace(at) {
         timer::clear(txn, old, FAMILY, &subscriber.alarm(receipt.place));

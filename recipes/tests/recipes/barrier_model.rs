@@ -273,7 +273,7 @@ impl Run {
     }
 
     fn receive(&mut self, max: u32, revision: u64) -> Result<(), TestCaseError> {
-        let terms = Terms { max, visibility: None, bound: false, at_most_once: false };
+        let terms = Terms { max, visibility: None, bound: false, at_most_once: false, node: None };
         let receive =
             Receive { queue: QUEUE.into(), terms, attach: Attach::None, wait: false, acks: Vec::new() };
         let Some(Outcome::Delivered(delivered)) = self.queue(Operation::Receive(receive)) else {

@@ -6,7 +6,7 @@ use coracle_recipes::{Condition, Operation, Outcome, Recipes, Refusal};
 use coracle_store::command::{Expiry, OpenSession, Transaction};
 use coracle_store::{
     Action, Attach, Command, ContentType, Level, Loader, Millis, Outcome as StoreOutcome, Principal,
-    Refusal as StoreRefusal, Revision, Row, SessionId, Store, Timestamp,
+    Refusal as StoreRefusal, Reply, Revision, Row, SessionId, Store, Timestamp,
 };
 
 pub struct Driver {
@@ -39,7 +39,11 @@ impl Driver {
 
     pub fn action(&mut self, action: Action) -> Result<StoreOutcome, StoreRefusal> {
         let (principal, idempotency, guards) = (Principal("ann".into()), None, Vec::new());
-        let command = Command { principal, idempotency, guards, action }.encode();
+        self.command(&Command { principal, idempotency, guards, action }).result
+    }
+
+    pub fn command(&mut self, command: &Command) -> Reply {
+        let command = command.encode();
         let (reply, other) = (self.store.apply(self.now, &command), self.other.apply(self.now, &command));
         assert_eq!(reply, other, "replicas answer the same");
         assert_eq!((self.store.hash(), self.store.due()), (self.other.hash(), self.other.due()));
@@ -47,7 +51,7 @@ impl Driver {
         if self.entries.is_multiple_of(RESTART_EVERY) && self.other.live_bytes() < LARGE {
             self.other = restarted(&self.other);
         }
-        reply.result
+        reply
     }
 
     pub fn run(&mut self, operation: &Operation) -> Result<Outcome, No> {

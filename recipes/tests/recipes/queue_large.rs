@@ -20,7 +20,7 @@ fn run(driver: &mut Driver, operation: Operation) -> Outcome {
 }
 
 fn receive(driver: &mut Driver) -> Option<Receipt> {
-    let terms = Terms { max: 1, visibility: None, bound: false, at_most_once: false };
+    let terms = Terms { max: 1, visibility: None, bound: false, at_most_once: false, node: None };
     let receive = Receive { queue: QUEUE.into(), terms, attach: Attach::None, wait: false, acks: Vec::new() };
     let Outcome::Delivered(delivered) = run(driver, Operation::Receive(receive)) else { panic!("refused") };
     delivered.messages.first().map(|message| Receipt { id: message.id, delivery: message.delivery })
@@ -130,7 +130,7 @@ fn entries(driver: &mut Driver) -> usize {
 
 /// So many messages in flight with a session.
 fn take(driver: &mut Driver, session: u64, count: usize) {
-    let terms = Terms { max: 100, visibility: None, bound: true, at_most_once: false };
+    let terms = Terms { max: 100, visibility: None, bound: true, at_most_once: false, node: None };
     let attach = Attach::Session(SessionId(session));
     let mut taken = 0;
     while taken < count {
@@ -200,7 +200,7 @@ fn many_receivers_are_served_in_their_order() {
     let mut driver = Driver::new();
     run(&mut driver, Operation::Pause(QUEUE.into(), true));
     send(&mut driver, 2_000);
-    let terms = Terms { max: 5, visibility: None, bound: true, at_most_once: false };
+    let terms = Terms { max: 5, visibility: None, bound: true, at_most_once: false, node: None };
     let mut tickets = Vec::new();
     for id in 1..=400 {
         assert!(driver.open(id));

@@ -7,7 +7,7 @@ use coracle_recipes::queue::{MessageId, Receipt, Ticket};
 /// From a delivery until the message is visible again, in milliseconds.
 pub const VISIBILITY: u64 = 10_000;
 /// What is assigned and not collected in this time is given back, in milliseconds.
-pub const COLLECT: u64 = 15_000;
+pub const COLLECT: u64 = 1_000;
 /// Failed deliveries that make a dead letter.
 pub const MOST: u32 = 2;
 

@@ -375,7 +375,7 @@ impl Run {
             None => Attach::None,
         };
         let visibility = timed.then_some(Millis(VISIBILITY));
-        let terms = Terms { max, visibility, bound: session.is_some(), at_most_once: false };
+        let terms = Terms { max, visibility, bound: session.is_some(), at_most_once: false, node: None };
         let receive = Receive { queue: QUEUE.into(), terms, attach, wait, acks: Vec::new() };
         let outcome = self.queue(Operation::Receive(receive));
         let dead = session.is_some_and(|session| !self.model.sessions.contains_key(&session));

@@ -321,6 +321,7 @@ fn send(script: &mut Script, words: &mut script::Words, queue: Box<str>) -> queu
 fn receive(script: &mut Script, words: &mut script::Words, queue: Box<str>) -> queue::Operation {
     let bound = words.has("session") || words.flag("bound");
     let terms = Terms {
+        node: words.maybe("node").map(|node| node.parse().unwrap()),
         max: words.number("max").unwrap_or(1).try_into().expect("small"),
         visibility: span(words, "visibility"),
         bound,

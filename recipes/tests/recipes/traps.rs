@@ -28,7 +28,8 @@ fn send(driver: &mut Driver, message: queue::Message) -> Result<queue::Sent, No>
 }
 
 fn receive(driver: &mut Driver, max: u32, attach: Attach) -> Vec<Receipt> {
-    let terms = Terms { max, visibility: None, bound: attach != Attach::None, at_most_once: false };
+    let terms =
+        Terms { max, visibility: None, bound: attach != Attach::None, at_most_once: false, node: None };
     let receive = Receive { queue: "q".into(), terms, attach, wait: false, acks: Vec::new() };
     match driver.run(&Operation::Queue(queue::Operation::Receive(receive))).unwrap() {
         Outcome::Queue(queue::Outcome::Delivered(delivered)) => delivered

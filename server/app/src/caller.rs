@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use coracle_store::command::Condition;
-use coracle_store::{Action, Command, Idempotency, Principal};
+use coracle_store::{Action, ClaimId, Command, Idempotency, Principal};
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -13,12 +13,24 @@ pub struct Caller {
     pub guards: Vec<Condition>,
     /// The client's name for this call, by which a retry finds what the first one did.
     pub idempotency: Option<Idempotency>,
+    /// A retry may wait for another time than the first request. Below level 3 it may not: this is the fingerprint with
+    /// the wait, if there is one.
+    pub former_fingerprint: Option<u64>,
+    /// Which of its session's claims it speaks of.
+    pub claim: ClaimId,
     /// When the request came: a session that it opens is certainly good from then on.
     pub received: Instant,
     pub deadline: Instant,
 }
 
 impl Caller {
+    /// One without conditions and names.
+    #[must_use]
+    pub fn new(principal: Principal, received: Instant, deadline: Instant) -> Self {
+        let (guards, claim) = (Vec::new(), ClaimId::UNNAMED);
+        Self { principal, guards, idempotency: None, former_fingerprint: None, claim, received, deadline }
+    }
+
     /// What goes into the log.
     #[must_use]
     pub fn command(self, action: Action) -> Command {
@@ -28,8 +40,7 @@ impl Caller {
     /// The same caller without conditions, for what takes something back.
     #[must_use]
     pub fn unconditional(&self) -> Self {
-        let (received, deadline) = (self.received, self.deadline);
-        Self { principal: self.principal.clone(), guards: Vec::new(), idempotency: None, received, deadline }
+        Self::new(self.principal.clone(), self.received, self.deadline)
     }
 
     /// The n-th part of a change that takes several entries: the first carries the client's key, the others keys

@@ -4,21 +4,27 @@
 //! is a [`Waiting`]: it knows nothing of the request it came from.
 
 mod following;
+mod identity;
 mod line;
 mod make;
+mod request;
 mod waiting;
+
+use std::time::Duration;
 
 use coracle_api::Span;
 use coracle_recipes::{self as recipes, Turn};
 use coracle_store::{Key, Selection, SessionId, Store, Timestamp};
 
+use crate::hand_out::GiveBack;
 use crate::{App, Fault};
 
 pub use following::{Following, change_at, reason};
+pub use identity::{Stakes, ended};
 pub use line::{
     Blocker, Missed, NO_SESSION, Patience, Renewed, Standing, claimant, held_by, in_line, stale, too_many,
 };
-pub use make::Made;
+pub(crate) use make::Made;
 
 /// A kind of claim, with what this one asks for.
 ///
@@ -35,6 +41,12 @@ pub trait Claim: Send + Sync + 'static {
 
     /// What takes the claim back if it is still in the line, and does nothing otherwise.
     fn withdrawal(&self, session: SessionId) -> recipes::Operation;
+
+    /// What a session has by it, granted or not, and what gives that back. Nothing, if other requests cannot share it.
+    fn stakes(&self, session: SessionId) -> Stakes;
+
+    /// Whether the session still has what an earlier request was granted. What is over of it is taken out.
+    fn still_has(&mut self, store: &Store, grant: &mut Self::Grant) -> bool;
 
     /// How the claim stands by the answer of the log; `None` for an answer to something else.
     fn answered(&mut self, outcome: recipes::Outcome) -> Option<TurnOf<Self>>;
@@ -73,18 +85,29 @@ pub trait Claim: Send + Sync + 'static {
         false
     }
 
+    /// Whether it only asks what became of it, which a claim that has ended may.
+    fn asks_of_the_past(&self, _: &Store) -> bool {
+        false
+    }
+
     // The rest is for claims that are handed something, as a receiver is handed messages. Only the answer of the log says
     // what that is, or which place in the line it has: [`Claim::withdrawal`] is asked after that. What is assigned to it
     // while it waits it takes by [`Claim::operation`], made again, before its caller is answered.
 
-    /// What gives back what was handed to a caller that is gone. These claims have it, and no others.
-    const GIVE_BACK: Option<GiveBack> = None;
+    const IS_HANDED: bool = false;
 
-    /// Make ready to stand in line anew, if the fault says that its place is gone: what was assigned to it was not taken in
-    /// time.
-    fn begin_anew(&mut self, _: &Fault) -> bool {
+    /// What gives back what its next operation hands to a caller that is gone.
+    fn give_back(&self) -> Option<GiveBack> {
+        None
+    }
+
+    /// Whether the fault says that its place is gone: what was assigned to it was not taken in time.
+    fn has_lost_its_place(&self, _: &Fault) -> bool {
         false
     }
+
+    /// Make ready to stand in line anew.
+    fn begin_anew(&mut self) {}
 
     /// What a wait is answered with that ran out. `None`: with a fault.
     fn nothing(&self) -> Option<Self::Grant> {
@@ -97,17 +120,21 @@ pub trait Claim: Send + Sync + 'static {
     }
 }
 
-/// What gives back what was handed out: from what was asked, what was answered, and whether there was an idempotency key,
-/// by which a retry is handed the same.
-pub type GiveBack = fn(recipes::Operation, recipes::Outcome, bool) -> Option<recipes::Operation>;
-
 /// The turn of a kind of claim.
 pub type TurnOf<C> = Turn<<C as Claim>::Grant, <C as Claim>::Place>;
 
 /// How a claim was answered.
 pub enum Claimed<C: Claim> {
-    /// It is granted, and its session good for so long.
-    Granted(C::Grant, Span),
+    Granted(C::Grant, Valid),
     /// It keeps its place in the line, as long as its session lives.
-    Kept(C::Place, Standing, Span),
+    Kept(C::Place, Standing, Valid),
+}
+
+/// How long a caller can rely on an answer: from when it sent its request, for `waited` and then for `valid_for`.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Valid {
+    /// How long the request had been here when it was granted, or less.
+    pub waited: Duration,
+    /// Of the session.
+    pub valid_for: Span,
 }

@@ -7,7 +7,7 @@ use coracle_recipes::election::{
 use coracle_recipes::{self as recipes, Turn};
 use coracle_store::{ContentType, Key, Revision, Selection, SessionId, Store, Value};
 
-use crate::claim::{Blocker, Claim, Missed, Renewed, Standing, held_by, in_line, stale, too_many};
+use crate::claim::{Blocker, Claim, Missed, Renewed, Stakes, Standing, held_by, in_line, stale, too_many};
 use crate::look::Family;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
@@ -76,8 +76,10 @@ pub async fn resign(
     held: Held,
     again: bool,
 ) -> Result<Done<Option<Leader>>, Fault> {
-    app.run(caller, Operation::Resign(held, again)).await?.and_then(|outcome| match outcome {
-        Outcome::Resigned(leader) => Ok(leader),
+    let stake = election::stake(&held.election, held.session);
+    app.release(caller, stake, Operation::Resign(held, again)).await?.and_then(|outcome| match outcome {
+        None => Ok(None),
+        Some(Outcome::Resigned(leader)) => Ok(leader),
         other => Err(Fault::odd(&other)),
     })
 }
@@ -92,7 +94,8 @@ pub async fn renew(app: &App, caller: &Caller, held: &Held) -> Result<Done<Renew
         leader.filter(|leader| leader.session == held.session).map(|leader| leader.token)
     };
     let otherwise = (Code::NotLeader, "the session (with that token) does not lead");
-    app.renew_hold(caller, held.session, held.token, token, otherwise).await
+    let stake = election::stake(&held.election, held.session);
+    app.renew_hold(caller, (held.session, stake), held.token, token, otherwise).await
 }
 
 impl Claim for Campaign {
@@ -105,6 +108,15 @@ impl Claim for Campaign {
 
     fn withdrawal(&self, session: SessionId) -> recipes::Operation {
         Operation::Withdraw(Held { election: self.0.election.clone(), session, token: None }).into()
+    }
+
+    fn stakes(&self, session: SessionId) -> Stakes {
+        let held = Held { election: self.0.election.clone(), session, token: None };
+        vec![(election::stake(&held.election, session), Operation::Resign(held, false).into())]
+    }
+
+    fn still_has(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+        matches!(self.poll(store, grant.session, None), Turn::Granted(now) if now.token == grant.token)
     }
 
     fn answered(&mut self, outcome: recipes::Outcome) -> Option<election::Turn> {

@@ -4,8 +4,9 @@ mod divisions;
 
 use coracle_api::{Code, Span};
 use coracle_recipes::group::{self, Join, Leave, Operation, Outcome, Seen};
-use coracle_store::{Revision, Selection, SessionId, View};
+use coracle_store::{Attach, Revision, Selection, SessionId, View};
 
+use crate::claim::NO_SESSION;
 use crate::look::{self, Family, One};
 use crate::soon::Soon;
 use crate::write::Done;
@@ -174,10 +175,19 @@ pub async fn member(
 /// # Errors
 /// The group is full; or it has no session and is not there.
 pub async fn join(app: &App, caller: Caller, join: Join) -> Result<Done<Joined>, Fault> {
-    app.run(caller, Operation::Join(join)).await?.and_then(|outcome| match outcome {
-        Outcome::Joined(group, session, is_new) => Ok(Joined { group, session, is_new }),
-        Outcome::Left(..) => Err(Fault::odd(&outcome)),
-    })
+    let (name, id) = (join.group.clone(), join.id.clone());
+    let stake = if let Attach::Session(session) = join.attach {
+        let leave = Leave { group: name.clone(), id: id.clone(), session: Some(session) };
+        Some((group::stake(&name, &id, session), Operation::Leave(leave)))
+    } else {
+        None
+    };
+    let done = app.take(caller, stake, Operation::Join(join)).await?;
+    let Outcome::Joined(group, session, is_new) = done.outcome else { return Err(Fault::odd(&done.outcome)) };
+    if done.replayed {
+        app.still_has(session, &group::stake(&name, &id, session)).await?;
+    }
+    Ok(done.map(|_| Joined { group, session, is_new }))
 }
 
 /// Go. Who is not there has left.
@@ -185,9 +195,12 @@ pub async fn join(app: &App, caller: Caller, join: Join) -> Result<Done<Joined>,
 /// # Errors
 /// It is there with another session.
 pub async fn leave(app: &App, caller: Caller, leave: Leave) -> Result<Done<Left>, Fault> {
-    app.run(caller, Operation::Leave(leave)).await?.and_then(|outcome| match outcome {
-        Outcome::Left(group, was_there) => Ok(Left { group, was_there }),
-        Outcome::Joined(..) => Err(Fault::odd(&outcome)),
+    let name = leave.group.clone();
+    let stake = group::stake(&name, &leave.id, leave.session.unwrap_or(NO_SESSION));
+    app.release(caller, stake, Operation::Leave(leave)).await?.and_then(|outcome| match outcome {
+        Some(Outcome::Left(group, was_there)) => Ok(Left { group, was_there }),
+        Some(Outcome::Joined(..)) => Err(Fault::odd(&outcome)),
+        None => Ok(Left { group: app.node.read(|store| group::read(store.view(), &name)), was_there: true }),
     })
 }
 

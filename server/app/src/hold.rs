@@ -6,6 +6,7 @@
 //! What is held ([`Held`]) says when there is something to look at, and what is new.
 
 mod in_line;
+mod keeping;
 mod pace;
 
 use std::future::Future;
@@ -13,15 +14,15 @@ use std::time::Instant;
 
 use coracle_api::{Code, Span};
 use coracle_recipes::lock::Mode;
-use coracle_store::{Cause, Revision, SessionId, Timestamp, session};
+use coracle_store::{Cause, Revision, SessionId, Step, Timestamp, session};
 
 use crate::claim::Standing;
 use crate::renewals::{NOT_RENEWED, Renewal, Renewed, SESSION_EXPIRED};
 use crate::rest::{Leave, Woken};
-use crate::write::{Undo, Withdrawal};
 use crate::{Admitted, App, Caller, Fault};
 
 pub use in_line::{InLine, Told};
+use keeping::Keeping;
 use pace::Pace;
 pub use pace::{BEAT, Listener};
 
@@ -83,10 +84,10 @@ pub trait Held: Send + 'static {
 #[derive(Debug, Clone, Copy)]
 pub struct Opened {
     pub session: SessionId,
-    /// When the request was received.
-    pub received: Instant,
+    /// An earlier request opened it, and nobody here knows when it was renewed last.
+    pub replayed: bool,
     /// How long to wait for the grant, if not for as long as it takes.
-    pub until: Option<Instant>,
+    pub wait: Option<Span>,
 }
 
 /// A listener and its session, whatever is held.
@@ -100,8 +101,7 @@ pub struct Holding<T> {
     until: Option<Instant>,
     granted: bool,
     ended: bool,
-    /// Closes the session when the stream is dropped, if asked for.
-    closing: Withdrawal,
+    keeping: Keeping,
     _place: Admitted,
 }
 
@@ -149,7 +149,7 @@ impl<T> Holding<T> {
     }
 
     fn end(&mut self) {
-        self.closing.settle();
+        self.keeping.end_by(Step::Abandon, false);
         self.ended = true;
     }
 }
@@ -164,27 +164,43 @@ pub struct Stream<H: Held> {
 
 impl<H: Held> Stream<H> {
     /// Hold what hangs on a session, at a place among the open streams.
-    pub fn new(app: &App, caller: &Caller, how: Hold, opened: Opened, place: Admitted, held: H) -> Self {
-        let Opened { session, received, until } = opened;
-        let (ttl, caller) = (how.ttl.as_duration(), caller.unconditional());
-        app.renewals.note(session, received, ttl);
-        let mut closing = Withdrawal::new(app, caller.clone(), Undo::Close(session));
-        if !how.expire_at_once {
-            closing.settle();
+    ///
+    /// # Errors
+    /// The log could not be told of the stream.
+    pub async fn open(
+        app: &App,
+        caller: &Caller,
+        how: Hold,
+        opened: Opened,
+        place: Admitted,
+        held: H,
+    ) -> Result<Self, Fault> {
+        let Opened { session, replayed, wait } = opened;
+        let (ttl, received, caller) =
+            (how.ttl.as_duration(), caller.received, caller.unconditional().until(app.deadline()));
+        let keeping = Box::pin(Keeping::begin(app, &caller, session, how.expire_at_once))
+            .await
+            .map_err(Fault::after_entry)?;
+        let mut renewal = Renewal::new(session, ttl, received).found_again(replayed);
+        if replayed {
+            // If it has ended, the first look says so.
+            Box::pin(renewal.renew(app)).await;
+        } else {
+            app.renewals.note(session, received, ttl);
         }
         let holding = Holding {
             app: app.clone(),
             session,
             caller,
             frames: Vec::new(),
-            renewal: Renewal::new(session, ttl, received),
-            until,
+            renewal,
+            until: wait.map(|wait| received + wait.as_duration()),
             granted: false,
             ended: false,
-            closing,
+            keeping,
             _place: place,
         };
-        Self { holding, held, begun: false, pace: Pace::new() }
+        Ok(Self { holding, held, begun: false, pace: Pace::new() })
     }
 
     #[must_use]
@@ -278,9 +294,8 @@ impl<H: Held> Stream<H> {
 
     /// The claim was not granted in time, and goes with its session.
     fn timeout(&mut self) {
-        let Holding { app, caller, session, .. } = &self.holding;
-        drop(Withdrawal::new(app, caller.clone(), Undo::Close(*session)));
         self.holding.lost("timeout", None);
+        self.holding.keeping.end_by(Step::Withdraw, true);
     }
 
     /// Whether to stay at a node that is cut off. Not every holder can go elsewhere, and the cut may be mended: so it is sent

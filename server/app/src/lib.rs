@@ -6,7 +6,9 @@
 mod app;
 mod caller;
 mod fault;
+mod hand_out;
 mod named;
+mod withdrawal;
 
 pub mod claim;
 pub mod follow;

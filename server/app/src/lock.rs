@@ -3,9 +3,9 @@
 use coracle_api::{Code, Instant};
 use coracle_recipes::lock::{self, Claim as Held, Config, Hold, Mode, Operation, Outcome, Refusal, Shown};
 use coracle_recipes::{self as recipes, Turn};
-use coracle_store::{Key, Selection, SessionId, Store, Timestamp};
+use coracle_store::{Key, Selection, SessionId, Stake, Store, Timestamp};
 
-use crate::claim::{Blocker, Claim, Missed, Renewed, Standing, held_by, in_line, stale, too_many};
+use crate::claim::{Blocker, Claim, Missed, Renewed, Stakes, Standing, held_by, in_line, stale, too_many};
 use crate::fault::WaitsFor;
 use crate::look::Family;
 use crate::write::Done;
@@ -50,9 +50,11 @@ pub struct Configured {
 /// # Errors
 /// The session (with that token) does not hold the lock.
 pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<Done<Released>, Fault> {
-    app.run(caller, Operation::Release(claim)).await?.and_then(|outcome| match outcome {
-        Outcome::Freed(_, granted) => Ok(Released::To(granted)),
-        Outcome::StillHeld(hold) => Ok(Released::StillHeld(hold)),
+    let stake = lock::stake(&claim.lock, claim.session);
+    app.release(caller, stake, Operation::Release(claim)).await?.and_then(|outcome| match outcome {
+        None => Ok(Released::To(Vec::new())),
+        Some(Outcome::Freed(_, granted)) => Ok(Released::To(granted)),
+        Some(Outcome::StillHeld(hold)) => Ok(Released::StillHeld(hold)),
         other => Err(Fault::odd(&other)),
     })
 }
@@ -67,7 +69,8 @@ pub async fn renew(app: &App, caller: &Caller, claim: &Held) -> Result<Done<Rene
         Turn::Waiting(_) | Turn::Gone => None,
     };
     let otherwise = (Code::NotHolder, "the session (with that token) does not hold the lock");
-    app.renew_hold(caller, claim.session, claim.token, token, otherwise).await
+    let stake = lock::stake(&claim.lock, claim.session);
+    app.renew_hold(caller, (claim.session, stake), claim.token, token, otherwise).await
 }
 
 /// Hand a hold to another session, past the line. Answers what that has then.
@@ -135,6 +138,15 @@ impl Claim for Acquire {
         Operation::Withdraw(Held { lock: self.0.lock.clone(), session, token: None }).into()
     }
 
+    fn stakes(&self, session: SessionId) -> Stakes {
+        // Who converts has the hold by another claim.
+        if self.0.convert { Vec::new() } else { vec![stake(&self.0.lock, session)] }
+    }
+
+    fn still_has(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+        matches!(self.poll(store, grant.session, None), Turn::Granted(now) if now.token == grant.token)
+    }
+
     fn answered(&mut self, outcome: recipes::Outcome) -> Option<lock::Turn> {
         match outcome {
             recipes::Outcome::Lock(Outcome::Held(hold)) => Some(Turn::Granted(hold)),
@@ -177,6 +189,10 @@ impl Claim for Acquire {
     }
 }
 
+fn stake(name: &str, session: SessionId) -> (Stake, recipes::Operation) {
+    (lock::stake(name, session), Operation::Release(Held { lock: name.into(), session, token: None }).into())
+}
+
 /// Whose several holds are that were granted together.
 #[must_use]
 pub fn holder_of(holds: &[(Box<str>, Hold)]) -> SessionId {
@@ -213,6 +229,15 @@ impl Claim for AcquireMany {
         // Leaving one of the lines leaves all of them.
         let lock = self.0.locks.first().map(|(name, _)| name.clone()).unwrap_or_default();
         Operation::Withdraw(Held { lock, session, token: None }).into()
+    }
+
+    fn stakes(&self, session: SessionId) -> Stakes {
+        self.0.locks.iter().map(|(name, _)| stake(name, session)).collect()
+    }
+
+    fn still_has(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+        let tokens = |holds: &Self::Grant| holds.iter().map(|(_, hold)| hold.token).collect::<Vec<_>>();
+        matches!(self.poll(store, holder_of(grant), None), Turn::Granted(now) if tokens(&now) == tokens(grant))
     }
 
     fn answered(&mut self, outcome: recipes::Outcome) -> Option<lock::TurnOfMany> {

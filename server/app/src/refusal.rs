@@ -52,6 +52,7 @@ pub fn refused(refusal: &Refusal, revision: Revision) -> Fault {
             let detail = format!("the first request with this Idempotency-Key was done done_revision={done}");
             Fault::new(Code::ReplyForgotten, detail).with("done_revision", done)
         }
+        Refusal::ClaimEnded => crate::claim::ended(),
         Refusal::TooManyKeys(max) => {
             let detail = format!(
                 "one transaction deletes so many keys at most max={max}: DELETE /v1/kv?prefix= takes any number"

@@ -47,8 +47,9 @@ pub struct Renewal {
     pub session: SessionId,
     pub ttl: Duration,
     pub next: Instant,
-    /// Until when the session is certainly alive.
+    /// Until when the session is alive: certainly, once it was opened or renewed here.
     pub until: Instant,
+    is_sure: bool,
 }
 
 /// The reason of a hold that ended because the leader says that its session has.
@@ -70,13 +71,13 @@ impl Renewal {
     /// A session that was opened (or renewed) by a request received at `since`.
     #[must_use]
     pub fn new(session: SessionId, ttl: Duration, since: Instant) -> Self {
-        Self { session, ttl, next: since + ttl / 3, until: since + ttl }
+        Self { session, ttl, next: since + ttl / 3, until: since + ttl, is_sure: true }
     }
 
     /// One that an earlier request opened: nobody knows when it was renewed last, so the next time is now.
     #[must_use]
     pub fn found_again(self, found: bool) -> Self {
-        if found { Self { next: Instant::now(), ..self } } else { self }
+        if found { Self { next: Instant::now(), is_sure: false, ..self } } else { self }
     }
 
     #[must_use]
@@ -91,7 +92,7 @@ impl Renewal {
             Ok(valid_for) => {
                 app.renewals.note(self.session, received, valid_for);
                 self.next = received + self.ttl / 3;
-                self.until = received + valid_for;
+                (self.until, self.is_sure) = (received + valid_for, true);
                 Renewed::Good
             }
             Err(RenewError::Expired) => Renewed::Lost(SESSION_EXPIRED),
@@ -105,7 +106,7 @@ impl Renewal {
 
     #[must_use]
     pub fn valid_for(&self) -> Duration {
-        self.until.saturating_duration_since(Instant::now())
+        if self.is_sure { self.until.saturating_duration_since(Instant::now()) } else { Duration::ZERO }
     }
 }
 

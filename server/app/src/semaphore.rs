@@ -5,7 +5,7 @@ use coracle_recipes::semaphore::{self, Claim as Held, Hold, Operation, Outcome, 
 use coracle_recipes::{self as recipes, Turn};
 use coracle_store::{Key, Selection, SessionId, Store};
 
-use crate::claim::{Blocker, Claim, Missed, Renewed, Standing, held_by, in_line, stale, too_many};
+use crate::claim::{Blocker, Claim, Missed, Renewed, Stakes, Standing, held_by, in_line, stale, too_many};
 use crate::look::Family;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
@@ -35,8 +35,10 @@ pub struct Broken {
 /// # Errors
 /// The session (with that token) holds none.
 pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<Done<Vec<Hold>>, Fault> {
-    app.run(caller, Operation::Release(claim)).await?.and_then(|outcome| match outcome {
-        Outcome::Freed(_, granted) => Ok(granted),
+    let stake = semaphore::stake(&claim.semaphore, claim.session);
+    app.release(caller, stake, Operation::Release(claim)).await?.and_then(|outcome| match outcome {
+        None => Ok(Vec::new()),
+        Some(Outcome::Freed(_, granted)) => Ok(granted),
         other => Err(Fault::odd(&other)),
     })
 }
@@ -51,7 +53,8 @@ pub async fn renew(app: &App, caller: &Caller, claim: &Held) -> Result<Done<Rene
         Turn::Waiting(_) | Turn::Gone => None,
     };
     let otherwise = (Code::NotHolder, "the session (with that token) does not hold permits");
-    app.renew_hold(caller, claim.session, claim.token, token, otherwise).await
+    let stake = semaphore::stake(&claim.semaphore, claim.session);
+    app.renew_hold(caller, (claim.session, stake), claim.token, token, otherwise).await
 }
 
 /// Hand permits to another session, past the line. Answers what that has then.
@@ -130,6 +133,16 @@ impl Claim for Acquire {
 
     fn withdrawal(&self, session: SessionId) -> recipes::Operation {
         Operation::Withdraw(Held { semaphore: self.0.semaphore.clone(), session, token: None }).into()
+    }
+
+    fn stakes(&self, session: SessionId) -> Stakes {
+        let held = Held { semaphore: self.0.semaphore.clone(), session, token: None };
+        vec![(semaphore::stake(&held.semaphore, session), Operation::Release(held).into())]
+    }
+
+    fn still_has(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+        let Ok(hold) = grant else { return false };
+        matches!(self.poll(store, hold.session, None), Turn::Granted(Ok(now)) if now.token == hold.token)
     }
 
     fn answered(&mut self, outcome: recipes::Outcome) -> Option<Turn<Self::Grant, semaphore::Place>> {

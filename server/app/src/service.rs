@@ -8,8 +8,10 @@ use coracle_api::{Code, Span};
 use coracle_recipes::service::{
     self, Census, Instance, Liveness, Named, Operation, Outcome, Register, Settings,
 };
-use coracle_store::{Millis, View};
+use coracle_store::{Attach, Idempotency, Millis, SessionId, View};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::claim::NO_SESSION;
 use crate::look::Family;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
@@ -66,10 +68,13 @@ impl Summary {
     }
 }
 
-/// An instance that was given no id: it gets a random one.
+/// An id for an instance that was given none: a random one, but the same for a retry.
 #[must_use]
-pub fn unnamed(service: Box<str>) -> Named {
-    Named { service, id: format!("{:016x}", rand::random::<u64>()).into(), generation: None }
+pub fn draw_id(caller: &Caller) -> Box<str> {
+    let named = |call: &Idempotency| {
+        xxh3_64_with_seed(format!("{}\n{}", caller.principal.0, call.key).as_bytes(), call.fingerprint)
+    };
+    format!("{:016x}", caller.idempotency.as_ref().map_or_else(rand::random, named)).into()
 }
 
 /// Register an instance, or replace what it said of itself.
@@ -78,10 +83,19 @@ pub fn unnamed(service: Box<str>) -> Named {
 /// It was registered anew; or there are as many as there may be.
 pub async fn register(app: &App, caller: Caller, register: Register) -> Result<Done<Registered>, Fault> {
     let received = caller.received;
-    let done = app.run(caller, Operation::Register(register.into())).await?;
+    let named = Named { generation: None, ..register.named.clone() };
+    let stake = |session| service::stake(&named.service, &named.id, session);
+    let shared = match register.attach {
+        Attach::Session(session) => Some((stake(session), Operation::Deregister(named.clone()))),
+        Attach::None | Attach::Keep | Attach::Private(_) => None,
+    };
+    let done = app.take(caller, shared, Operation::Register(register.into())).await?;
     let Done { revision, replayed, outcome: Outcome::Registered(instance, is_new) } = done else {
         return Err(Fault::odd(&done.outcome));
     };
+    if replayed && let Some(session) = instance.session() {
+        app.still_has(session, &stake(session)).await?;
+    }
     // Opened with this registration, unless that was kept or is told again.
     if let Liveness::Ttl(session, ttl) = instance.liveness
         && instance.generation == revision
@@ -97,12 +111,18 @@ pub async fn register(app: &App, caller: Caller, register: Register) -> Result<D
     Ok(Done { revision, replayed, outcome: Registered { shown, is_new } })
 }
 
-/// Remove an instance.
+/// Remove an instance; by a named claim of a session, only if no other claim of that session wants it.
 ///
 /// # Errors
 /// There is none of that id, or it was registered anew.
-pub async fn deregister(app: &App, caller: Caller, named: Named) -> Result<Done<u64>, Fault> {
-    Ok(app.run(caller, Operation::Deregister(named)).await?.map(|_| 1))
+pub async fn deregister(
+    app: &App,
+    caller: Caller,
+    named: Named,
+    session: Option<SessionId>,
+) -> Result<Done<u64>, Fault> {
+    let stake = service::stake(&named.service, &named.id, session.unwrap_or(NO_SESSION));
+    Ok(app.release(caller, stake, Operation::Deregister(named)).await?.map(|gone| gone.is_some().into()))
 }
 
 /// Pick an instance no more, and remove it after a while.

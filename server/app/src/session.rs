@@ -11,7 +11,7 @@ use coracle_raft::node::RenewError;
 use coracle_recipes::Described;
 use coracle_store::command::{OpenSession, UpdateSession};
 use coracle_store::{
-    Attach, Cause, Event, Key, Millis, Operation, Outcome, Revision, Session, SessionId, View, session,
+    Attach, Cause, Event, Key, Millis, Operation, Outcome, Revision, Session, SessionId, Stake, View, session,
 };
 
 use crate::claim::change_at;
@@ -53,18 +53,21 @@ pub struct Renewed {
     pub lost: Lost,
 }
 
-/// Open a session.
+/// Open a session. Answers its id, and how long it is good for.
 ///
 /// # Errors
-/// What can go wrong with any change.
-pub async fn open(app: &App, caller: Caller, open: OpenSession) -> Result<Done<SessionId>, Fault> {
-    let (received, ttl) = (caller.received, Duration::from_millis(open.ttl.0));
+/// An earlier request with this key opened it, and it has ended; or what can go wrong with any change.
+pub async fn open(app: &App, caller: Caller, open: OpenSession) -> Result<Done<(SessionId, Span)>, Fault> {
+    let (received, drawn) = (caller.received, (open.id, Span::from_millis_saturating(open.ttl.0)));
     let done = app.write(caller, Operation::OpenSession(open)).await?.and_then(|outcome| match outcome {
         Outcome::Session(id) => Ok(id),
         other => Err(Fault::odd(&other)),
     })?;
-    app.renewals.note(done.outcome, received, ttl);
-    Ok(done)
+    if done.replayed {
+        app.still_has(done.outcome, &Stake::session(done.outcome)).await?;
+    }
+    let valid_for = app.first_validity(Some(drawn), done.outcome, received).await;
+    Ok(done.map(|id| (id, valid_for)))
 }
 
 /// Renew a session, and change what it says of itself. Answers what it holds, and what was taken from it after a revision.
@@ -141,9 +144,9 @@ pub async fn hold(
     let now = app.revision();
     let revision = after.map_or(now, |after| after.min(now));
     let ttl = known.map_or(TTL_DEFAULT, Span::from_millis_saturating);
-    let opened = Opened { session: id, received: caller.received, until: None };
+    let opened = Opened { session: id, replayed: false, wait: None };
     let kept = Kept::session(app, id, revision);
-    let stream = Stream::new(app, &caller, hold::Hold { ttl, expire_at_once }, opened, place, kept);
+    let stream = Stream::open(app, &caller, hold::Hold { ttl, expire_at_once }, opened, place, kept).await?;
     Ok(Done { revision, replayed: false, outcome: stream })
 }
 

@@ -1,11 +1,9 @@
-//! ② Into the log: one operation, its outcome, and what takes it back if nobody is there to be told.
-
-use std::time::Duration;
+//! ② Into the log: one operation, and its outcome.
 
 use coracle_api::Code;
 use coracle_raft::node::Circumstance;
 use coracle_recipes::{self as recipes, Verb};
-use coracle_store::{Action, Operation, Outcome, Reply, Revision, SessionId};
+use coracle_store::{Action, Operation, Outcome, Refusal, Reply, Revision};
 
 use crate::refusal::refused;
 use crate::{App, Caller, Fault};
@@ -44,6 +42,14 @@ impl Done<Outcome> {
         }
     }
 
+    /// As the outcome of whatever recipe.
+    pub(crate) fn any_recipe(self) -> Result<Done<recipes::Outcome>, Fault> {
+        self.and_then(|outcome| {
+            let Outcome::Program(bytes) = &outcome else { return Err(Fault::odd(&outcome)) };
+            recipes::Outcome::decode(bytes).map_err(|_| Fault::odd(&outcome))
+        })
+    }
+
     /// As the outcome of a recipe's operation.
     ///
     /// # Errors
@@ -63,8 +69,20 @@ impl App {
     /// # Errors
     /// It is not known to be there in time.
     pub(crate) async fn propose(&self, caller: Caller, action: Action) -> Result<Reply, Circumstance> {
-        let deadline = caller.deadline;
-        self.node.propose(&caller.command(action), deadline).await
+        let (deadline, mut former) = (caller.deadline, caller.former_fingerprint);
+        let mut command = caller.command(action);
+        let mut is_former = former.is_some() && !self.knows_claims();
+        loop {
+            if is_former && let Some((key, former)) = command.idempotency.as_mut().zip(former.take()) {
+                key.fingerprint = former;
+            }
+            let reply = self.node.propose(&command, deadline).await?;
+            // The first request with this key may have come before the level rose.
+            is_former = former.is_some() && matches!(reply.result, Err(Refusal::IdempotencyKeyReused));
+            if !is_former {
+                return Ok(reply);
+            }
+        }
     }
 
     /// Put one operation of the store into the log.
@@ -83,41 +101,6 @@ impl App {
         self.write(caller, operation.into().encode()).await?.recipe::<V>()
     }
 
-    /// The same for what hands something out. If nobody is there any more to be told, it is given back by what `undo`
-    /// says.
-    ///
-    /// # Errors
-    /// As [`App::write`].
-    pub async fn hand_out<V: Verb + Send>(
-        &self,
-        caller: Caller,
-        operation: V,
-        undo: impl FnOnce(V::Outcome) -> Option<V> + Send + 'static,
-    ) -> Result<Done<V::Outcome>, Fault> {
-        let undo = |outcome| undo(V::outcome(outcome)?).map(Into::into);
-        Done::of(self.hand_out_any(caller, operation.into().encode(), undo).await?)?.recipe::<V>()
-    }
-
-    /// The same, whatever the operation: the answer as it comes.
-    pub(crate) async fn hand_out_any(
-        &self,
-        caller: Caller,
-        operation: Operation,
-        undo: impl FnOnce(recipes::Outcome) -> Option<recipes::Operation> + Send + 'static,
-    ) -> Result<Reply, Fault> {
-        let (app, unconditional) = (self.clone(), caller.unconditional());
-        let (tell, told) = tokio::sync::oneshot::channel();
-        // A task of its own outlives a caller that goes away.
-        tokio::spawn(async move {
-            let reply = app.propose(caller, Action::One(operation)).await;
-            drop(tell.send(Untold { app, caller: unconditional, answer: Some((reply, undo)) }));
-        });
-        match told.await.ok().and_then(|mut untold| untold.answer.take()) {
-            Some((reply, _)) => Ok(reply?),
-            None => Err(Circumstance::ShuttingDown.into()),
-        }
-    }
-
     /// Wait until this node has a revision that it was told of.
     ///
     /// # Errors
@@ -125,107 +108,6 @@ impl App {
     pub async fn catch_up(&self, revision: Revision) -> Result<(), Fault> {
         Ok(self.node.wait_revision(revision, self.deadline()).await?)
     }
-}
-
-/// An answer of the log on its way to who asked. If it does not get there, it gives back what it has handed out.
-struct Untold<F: FnOnce(recipes::Outcome) -> Option<recipes::Operation>> {
-    app: App,
-    caller: Caller,
-    answer: Option<(Result<Reply, Circumstance>, F)>,
-}
-
-impl<F: FnOnce(recipes::Outcome) -> Option<recipes::Operation>> Drop for Untold<F> {
-    fn drop(&mut self) {
-        let Some((Ok(Reply { result: Ok(Outcome::Program(bytes)), .. }), undo)) = self.answer.take() else {
-            return;
-        };
-        if let Some(undo) = recipes::Outcome::decode(&bytes).ok().and_then(undo) {
-            drop(Withdrawal::new(&self.app, self.caller.clone(), Undo::Program(Box::new(undo))));
-        }
-    }
-}
-
-/// Takes something back when whoever asked for it is gone before it was answered.
-pub struct Withdrawal {
-    app: App,
-    undo: Option<Undo>,
-    /// The caller has been told how it stands.
-    told: bool,
-    caller: Caller,
-}
-
-/// What takes something back. Encoded when it is needed, which is hardly ever.
-pub enum Undo {
-    Close(SessionId),
-    Program(Box<recipes::Operation>),
-}
-
-impl Withdrawal {
-    #[must_use]
-    pub fn new(app: &App, caller: Caller, undo: Undo) -> Self {
-        let mut withdrawal = Self::unarmed(app, caller);
-        withdrawal.arm(undo);
-        withdrawal
-    }
-
-    /// One that takes nothing back yet: see [`Withdrawal::arm`].
-    #[must_use]
-    pub fn unarmed(app: &App, caller: Caller) -> Self {
-        Self { app: app.clone(), undo: None, told: false, caller }
-    }
-
-    /// The caller is answered: what it asked for is its own business now.
-    pub fn settle(&mut self) {
-        (self.undo, self.told) = (None, true);
-    }
-
-    /// It stays whatever becomes of this call: who asks again finds it.
-    pub fn leave_standing(&mut self) {
-        self.undo = None;
-    }
-
-    /// From now on this takes it back.
-    pub fn arm(&mut self, undo: Undo) {
-        self.undo = Some(undo);
-    }
-
-    /// The caller has not been told how it stands, and nothing will take it back: see [`Withdrawal::leave_standing`].
-    #[must_use]
-    pub fn stands(&self) -> bool {
-        self.undo.is_none() && !self.told
-    }
-
-    #[must_use]
-    pub fn is_settled(&self) -> bool {
-        self.told
-    }
-}
-
-impl Drop for Withdrawal {
-    fn drop(&mut self) {
-        if let Some(undo) = self.undo.take()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            let app = self.app.clone();
-            let operation = match undo {
-                Undo::Close(session) => Operation::CloseSession(session),
-                Undo::Program(operation) => operation.encode(),
-            };
-            runtime.spawn(take_back(app, self.caller.clone(), operation));
-        }
-    }
-}
-
-/// Withdrawing and closing are idempotent: once more after a lost answer does no harm.
-async fn take_back(app: App, caller: Caller, operation: Operation) {
-    for _ in 0..3 {
-        let caller = caller.clone().until(app.deadline());
-        if app.propose(caller, Action::One(operation.clone())).await.is_ok() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    tracing::warn!("a claim of a caller that went away could not be withdrawn; it ends with its session");
 }
 
 impl From<Circumstance> for Fault {

@@ -148,6 +148,7 @@ pub async fn leave(mut call: Call) -> Answer {
     let wait = call.wait()?.unwrap_or_default();
     let generation = call.query.number("generation", 1..=u64::MAX)?;
     let claim = app::leaving(barrier, id, session, generation)?;
+    call.claim(true)?;
     let caller = call.changes().await?;
     let soon = app::leave(&call.edge, caller, claim, wait).await?;
     Ok(respond::soon(soon, |done: Done<Left>| {

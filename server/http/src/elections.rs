@@ -91,6 +91,7 @@ pub async fn proclaim(mut call: Call) -> Answer {
 pub async fn resign(mut call: Call) -> Answer {
     let claim = claim(&mut call)?;
     let again = call.query.flag("rejoin")?.unwrap_or(false);
+    call.claim(!again)?;
     let caller = call.changes().await?;
     let done = app::resign(&call.edge, caller, claim, again).await?;
     let leader = done.outcome.as_ref().map(|leader| wire::session(leader.session));
@@ -100,6 +101,7 @@ pub async fn resign(mut call: Call) -> Answer {
 /// `POST /v1/elections/{name}/renew`: renews the session, if it leads.
 pub async fn renew(mut call: Call) -> Answer {
     let claim = claim(&mut call)?;
+    call.claim(true)?;
     let caller = call.asks().await?;
     Ok(renewed(&app::renew(&call.edge, &caller, &claim).await?))
 }

@@ -93,6 +93,7 @@ pub async fn join(mut call: Call) -> Answer {
     let content_type = bodies::content_type(&call.headers, &bytes)?;
     let (attach, private, hold) =
         ephemeral.map_or((Attach::Keep, None, None), |e| (e.attach, e.private, e.hold));
+    let claim = call.claim(matches!(attach, Attach::Session(_)))?;
     let opening = hold.map(|hold| holds::opening(&mut call, hold)).transpose()?;
     let caller = call.caller(&bytes)?;
     let (group, payload) = (name.into(), Value::from(&*bytes));
@@ -100,17 +101,18 @@ pub async fn join(mut call: Call) -> Answer {
     let done = app::join(&call.edge, caller, join).await?;
     let (session, received) = (done.outcome.session, call.received);
     if let Some(opening) = opening {
-        return Ok(sessions::written(&call, opening, session, done.revision));
+        return sessions::written(&call, opening, done.map(|_| session)).await;
     }
     let valid_for = call.edge.first_validity(private, session, received).await;
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(respond::done(&done, status, &body::joined(id, &done, valid_for)))
+    Ok(respond::named(respond::done(&done, status, &body::joined(id, &done, valid_for)), claim))
 }
 
 /// `DELETE /v1/groups/{name}/members/{id}`
 pub async fn leave(mut call: Call) -> Answer {
     let (group, id) = (call.name(NAME)?.into(), call.name(ID)?.into());
     let session = call.optional_session("session")?;
+    call.claim(session.is_some())?;
     let caller = call.changes().await?;
     let done = app::leave(&call.edge, caller, Leave { group, id, session }).await?;
     Ok(respond::done(&done, StatusCode::OK, &body::left(&done)))

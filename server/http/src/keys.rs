@@ -146,7 +146,7 @@ async fn put(mut call: Call, key: Key) -> Answer {
     let put = Put { key, value: Value::from(&*bytes), content_type, attach, precondition, return_previous };
     let done = app::put(&call.edge, caller, put).await?;
     if let (Some(opening), Some(session)) = (opening, done.outcome.session) {
-        return Ok(sessions::written(&call, opening, session, done.revision));
+        return sessions::written(&call, opening, done.map(|_| session)).await;
     }
     let status = if done.outcome.version == 1 { StatusCode::CREATED } else { StatusCode::OK };
     let valid_for = valid_for(&call, private, done.outcome.session).await;
@@ -201,7 +201,7 @@ async fn append(mut call: Call, key: Key) -> Answer {
     let append = Append { directory, value: Value::from(&*bytes), content_type, attach };
     let done = app::append(&call.edge, caller, append).await?;
     if let (Some(opening), Some(session)) = (opening, done.outcome.session) {
-        return Ok(sessions::written(&call, opening, session, done.revision));
+        return sessions::written(&call, opening, done.map(|_| session)).await;
     }
     let valid_for = valid_for(&call, private, done.outcome.session).await;
     let mut response = body::written(StatusCode::CREATED, &done, valid_for, false);

@@ -38,6 +38,9 @@ pub async fn acquire(mut call: Call) -> Answer {
     if convert && reentrant {
         return Err(bad_query("convert", "not together with reentrant"));
     }
+    if convert || reentrant {
+        call.claim(false)?;
+    }
     let bytes = call.no_body().await?;
     let claim = app::Acquire(Acquire {
         lock: name.into(),
@@ -82,6 +85,7 @@ fn claim(call: &mut Call) -> Answer<Claim> {
 /// `POST /v1/locks/{name}/release`
 pub async fn release(mut call: Call) -> Answer {
     let claim = claim(&mut call)?;
+    call.claim(true)?;
     let caller = call.changes().await?;
     let released = app::release(&call.edge, caller, claim).await?;
     Ok(respond::done(&released, StatusCode::OK, &body::released(&released)))
@@ -90,6 +94,7 @@ pub async fn release(mut call: Call) -> Answer {
 /// `POST /v1/locks/{name}/renew`: renews the session, if it holds the lock.
 pub async fn renew(mut call: Call) -> Answer {
     let claim = claim(&mut call)?;
+    call.claim(true)?;
     let caller = call.asks().await?;
     Ok(renewed(&app::renew(&call.edge, &caller, &claim).await?))
 }

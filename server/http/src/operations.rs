@@ -46,6 +46,7 @@ pub async fn limits(call: Call) -> Answer {
         session_ttl_default: TTL_DEFAULT,
         session_ttl_max: Span::from_millis_saturating(*limits::TTL_MS.end()),
         holds_per_session_max: limits::HOLDS as u64,
+        claims_per_hold_max: limits::CLAIMS as u64,
         waiters_per_object_max: coracle_recipes::lock::WAITERS,
         waiting_requests_max: config.max_waiters as u64,
         instances_per_service_max: coracle_recipes::service::INSTANCES,

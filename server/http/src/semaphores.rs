@@ -54,6 +54,7 @@ fn claim(call: &mut Call) -> Answer<Claim> {
 /// `POST /v1/semaphores/{name}/release`
 pub async fn release(mut call: Call) -> Answer {
     let claim = claim(&mut call)?;
+    call.claim(true)?;
     let caller = call.changes().await?;
     let done = app::release(&call.edge, caller, claim).await?;
     let released_to = done.outcome.iter().map(|hold| wire::session(hold.session)).collect();
@@ -64,6 +65,7 @@ pub async fn release(mut call: Call) -> Answer {
 /// `POST /v1/semaphores/{name}/renew`: renews the session, if it holds permits.
 pub async fn renew(mut call: Call) -> Answer {
     let claim = claim(&mut call)?;
+    call.claim(true)?;
     let caller = call.asks().await?;
     Ok(renewed(&app::renew(&call.edge, &caller, &claim).await?))
 }

@@ -8,7 +8,7 @@ pub mod read;
 use coracle_api::{self as api, Span};
 use coracle_app::service as app;
 use coracle_recipes::service::{Named, News, Register, SCALE, SPAN_MS, Status};
-use coracle_store::{Attach, Millis, Revision};
+use coracle_store::{Attach, ClaimId, Millis, Revision};
 use http::{StatusCode, header};
 
 use crate::ask::call::Call;
@@ -32,16 +32,16 @@ fn named(call: &mut Call) -> Answer<Named> {
 /// `PUT /v1/services/{name}/instances/{id}`
 pub async fn register(mut call: Call) -> Answer {
     let named = named(&mut call)?;
-    put(call, named).await
+    put(call, Some(named)).await
 }
 
 /// `POST /v1/services/{name}/instances`: the server names it.
 pub async fn create(call: Call) -> Answer {
-    let named = app::unnamed(call.name(NAME)?.into());
-    put(call, named).await
+    put(call, None).await
 }
 
-async fn put(mut call: Call, named: Named) -> Answer {
+async fn put(mut call: Call, named: Option<Named>) -> Answer {
+    let service = call.name(NAME)?.into();
     let ephemeral = ephemeral(&mut call)?;
     let permanent = call.query.flag("permanent")?.unwrap_or(false);
     if permanent && ephemeral.is_some() {
@@ -55,13 +55,15 @@ async fn put(mut call: Call, named: Named) -> Answer {
         None if permanent => (Attach::None, None),
         None => (Attach::Keep, None),
     };
+    let claim = call.claim(matches!(attach, Attach::Session(_)))?;
     let opening = hold.map(|hold| holds::opening(&mut call, hold)).transpose()?;
     let caller = call.caller(&bytes)?;
+    let named = named.unwrap_or_else(|| Named { service, id: app::draw_id(&caller), generation: None });
     let register = Register { named: named.clone(), description, status, attach };
     let done = app::register(&call.edge, caller, register).await?;
     let app::Registered { shown, is_new } = &done.outcome;
     if let (Some(opening), Some(session)) = (opening, shown.instance.session()) {
-        return Ok(sessions::written(&call, opening, session, shown.instance.generation));
+        return sessions::written(&call, opening, done.map(|_| session)).await;
     }
     let status = if *is_new { StatusCode::CREATED } else { StatusCode::OK };
     let mut response = respond::done(&done, status, &body::shown(&named.id, shown));
@@ -73,7 +75,7 @@ async fn put(mut call: Call, named: Named) -> Answer {
             response.headers_mut().insert(header::LOCATION, location);
         }
     }
-    Ok(response)
+    Ok(respond::named(response, claim))
 }
 
 /// `POST /v1/services/{name}/instances/{id}/renew`: only what is new goes into the log.
@@ -92,8 +94,13 @@ pub async fn renew(mut call: Call) -> Answer {
 /// `DELETE /v1/services/{name}/instances/{id}`
 pub async fn deregister(mut call: Call) -> Answer {
     let named = named(&mut call)?;
+    let session = call.optional_session("session")?;
+    call.claim(session.is_some())?;
     let caller = call.changes().await?;
-    Ok(respond::deleted(&app::deregister(&call.edge, caller, named).await?))
+    if session.is_some() && caller.claim == ClaimId::UNNAMED {
+        return Err(bad_query("session", "only with claim"));
+    }
+    Ok(respond::deleted(&app::deregister(&call.edge, caller, named, session).await?))
 }
 
 /// `POST /v1/services/{name}/instances/{id}/drain`

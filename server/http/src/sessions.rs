@@ -16,7 +16,6 @@ use http::{StatusCode, header};
 
 use crate::ask::call::{Call, check_name};
 use crate::ask::ephemeral::ttl_range;
-use crate::door::message::Response;
 use crate::forms::holds::{self, Opening};
 use crate::forms::list::Listing;
 use crate::forms::watch;
@@ -67,11 +66,11 @@ pub async fn open(mut call: Call) -> Answer {
     };
     let caller = call.caller(&bytes)?;
     let opened = app::open(&call.edge, caller, open).await?;
-    let (id, revision) = (opened.outcome, opened.revision);
+    let ((id, valid_for), revision) = (opened.outcome, opened.revision);
     if let Some(opening) = opening {
-        return Ok(held(&call, opening, id, revision, Kept::session(&call.edge, id, revision)));
+        return held(&call, opening, opened.map(|_| id), Kept::session(&call.edge, id, revision)).await;
     }
-    let body = api::SessionCreated { id: wire::session(id), ttl, valid_for: ttl, revision: revision.0 };
+    let body = api::SessionCreated { id: wire::session(id), ttl, valid_for, revision: revision.0 };
     let mut response = respond::done(&opened, StatusCode::CREATED, &body);
     if let Ok(location) = format!("/v1/sessions/{id}").try_into() {
         response.headers_mut().insert(header::LOCATION, location);
@@ -80,15 +79,17 @@ pub async fn open(mut call: Call) -> Answer {
 }
 
 /// The stream of what was written at a revision and lives with the session: a key, an instance, a member.
-pub fn written(call: &Call, opening: Opening, session: SessionId, revision: Revision) -> Response {
-    held(call, opening, session, revision, Kept::written(&call.edge, session, revision))
+pub async fn written(call: &Call, opening: Opening, done: Done<SessionId>) -> Answer {
+    let kept = Kept::written(&call.edge, done.outcome, done.revision);
+    // Boxed: a plain put shall not be the larger for it.
+    Box::pin(held(call, opening, done, kept)).await
 }
 
-fn held(call: &Call, opening: Opening, session: SessionId, revision: Revision, kept: Kept) -> Response {
+async fn held(call: &Call, opening: Opening, done: Done<SessionId>, kept: Kept) -> Answer {
     let Opening { hold, reader, place } = opening;
-    let opened = Opened { session, received: call.received, until: None };
-    let stream = Stream::new(&call.edge, &call.plain(), hold, opened, place, kept);
-    holds::response(reader, revision, stream, body::taken)
+    let opened = Opened { session: done.outcome, replayed: done.replayed, wait: None };
+    let stream = Stream::open(&call.edge, &call.plain(), hold, opened, place, kept).await?;
+    Ok(holds::response(reader, done.revision, stream, body::taken))
 }
 
 /// A duration of the body, within its bounds if it is given.

@@ -6,7 +6,7 @@ use coracle_recipes::{self as recipes, Turn};
 use coracle_store::{Attach, Key, Selection, SessionId, Store, Timestamp};
 
 use super::{broken, missing};
-use crate::claim::{Claim, Missed, NO_SESSION, Standing, TurnOf, claimant};
+use crate::claim::{Claim, Missed, NO_SESSION, Stakes, Standing, TurnOf, claimant};
 use crate::refusal::session_expired;
 use crate::soon::Soon;
 use crate::write::Done;
@@ -70,6 +70,14 @@ impl Entering {
         claimant(&self.enter.attach)
     }
 
+    /// The entry as the log knows it. A repeated call may go by another id than it would have drawn.
+    fn entry(&self, session: SessionId) -> barrier::Claim {
+        let told = self.told.as_ref().filter(|_| session != self.session());
+        let id = told.map_or(&self.enter.id, |place| &place.id).clone();
+        let session = (session != NO_SESSION).then_some(session);
+        barrier::Claim { barrier: self.enter.barrier.clone(), id, session, generation: None }
+    }
+
     fn tell(&mut self, turn: barrier::Turn) -> TurnOf<Self> {
         match turn {
             Turn::Granted(passed) => {
@@ -96,6 +104,10 @@ impl Entering {
     }
 }
 
+fn is_past(store: &Store, name: &str, generation: u64) -> bool {
+    barrier::read(store.view(), name).is_none_or(|it| it.generation > generation)
+}
+
 /// The last to come never waits: it is told its place as if it had.
 fn as_if_it_had_waited(passed: &Passed) -> barrier::Place {
     let Passed { id, session, generation, index } = passed.clone();
@@ -119,10 +131,22 @@ impl Claim for Entering {
     }
 
     fn withdrawal(&self, session: SessionId) -> recipes::Operation {
-        let id = self.told.as_ref().map_or(&self.enter.id, |place| &place.id).clone();
-        let session = (session != NO_SESSION).then_some(session);
-        let barrier = self.enter.barrier.clone();
-        Operation::Withdraw(barrier::Claim { barrier, id, session, generation: None }).into()
+        Operation::Withdraw(self.entry(session)).into()
+    }
+
+    fn stakes(&self, session: SessionId) -> Stakes {
+        let entry = self.entry(session);
+        vec![(barrier::stake(&entry.barrier, &entry.id, entry.session), Operation::Leave(entry).into())]
+    }
+
+    fn still_has(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+        let Ok(passed) = &grant.passed else { return false };
+        let stake = barrier::stake(&self.enter.barrier, &passed.id, passed.session);
+        store.has_stake(&stake) && !is_past(store, &self.enter.barrier, passed.generation)
+    }
+
+    fn asks_of_the_past(&self, store: &Store) -> bool {
+        self.enter.generation.is_some_and(|generation| is_past(store, &self.enter.barrier, generation))
     }
 
     fn answered(&mut self, outcome: recipes::Outcome) -> Option<TurnOf<Self>> {
@@ -223,7 +247,20 @@ pub async fn leave(
 ) -> Result<Soon<Done<Left>>, Fault> {
     let (name, id, session) = (claim.barrier.clone(), claim.id.clone(), claim.session);
     let end = caller.received + wait.as_duration();
-    let done = app.run(caller, Operation::Leave(claim)).await?;
+    let (stake, asked) = (barrier::stake(&name, &id, session), claim.generation);
+    let done = match (app.release(caller, stake, Operation::Leave(claim)).await, asked) {
+        // It is out already, and asks again whether the others are.
+        (Err(fault), Some(generation)) if fault.code == Code::ClaimEnded => {
+            app.barrier(app.deadline()).await?;
+            let now = app.node.read(|store| barrier::read(store.view(), &name));
+            let inside = now.filter(|it| it.generation == generation).map_or(0, |it| it.inside);
+            if inside > 0 && app.node.read(|store| store.get(&barrier::way_out(&name, &id)).is_none()) {
+                return Err(fault);
+            }
+            Done { revision: app.revision(), replayed: false, outcome: Outcome::Left(generation, inside) }
+        }
+        (done, _) => done?.map(|outcome| outcome.unwrap_or(Outcome::Withdrawn)),
+    };
     let left = |generation, inside| Left { generation, inside, all_are_out: inside == 0 };
     let generation = match done.outcome {
         Outcome::Withdrawn => return Ok(Soon::Now(done.map(|_| left(None, 0)))),

@@ -4,16 +4,16 @@ use std::time::Instant;
 
 use coracle_api::{Effect, Span};
 use coracle_recipes::Turn;
-use coracle_store::{Action, Revision};
+use coracle_store::Revision;
 
-use super::make::NotMade;
-use super::{Claim, Claimed, Following, Missed, NO_SESSION, TurnOf};
+use super::request::Request;
+use super::{Claim, Claimed, Following, Missed, NO_SESSION, TurnOf, Valid};
 use crate::refusal::session_expired;
 use crate::renewals::{Renewal, Renewed};
 use crate::rest::Woken;
 use crate::soon::Soon;
-use crate::write::{Done, Undo, Withdrawal};
-use crate::{Admitted, App, Caller, Fault};
+use crate::write::Done;
+use crate::{Admitted, App, Fault};
 
 /// See the module. Thousands of these are there at once: what is rarely needed is boxed where it is called.
 pub struct Waiting<C: Claim> {
@@ -21,10 +21,7 @@ pub struct Waiting<C: Claim> {
     pub following: Following<C>,
     /// Of the private session.
     pub renewal: Option<Renewal>,
-    /// Armed until the caller is answered, or as long as the claim may be in the line after an error.
-    pub withdrawal: Withdrawal,
-    /// To stand in line again.
-    pub caller: Caller,
+    pub request: Request,
     /// Until when to wait.
     pub end: Instant,
     pub keep: bool,
@@ -58,17 +55,25 @@ impl<C: Claim> Waiting<C> {
         let turn = self.wait().await;
         match Box::pin(self.answered(turn)).await {
             Ok(answer) => {
-                self.withdrawal.settle();
+                self.request.withdrawal.settle();
                 Ok(answer)
             }
             Err(fault) => Box::pin(self.failed(fault)).await,
         }
     }
 
+    /// How the claim stands for this request.
+    fn turn(&mut self) -> TurnOf<C> {
+        match self.following.turn(&self.app) {
+            Turn::Granted(_) if !self.request.has_a_share(&self.app, &self.following.claim) => Turn::Gone,
+            turn => turn,
+        }
+    }
+
     /// Wait until it is no longer somebody else's turn; `Ok(None)` at the end of the time.
     async fn wait(&mut self) -> Result<Option<TurnOf<C>>, Fault> {
         // It may have changed since the log answered.
-        let mut turn = self.following.turn(&self.app);
+        let mut turn = self.turn();
         loop {
             match turn {
                 Turn::Waiting(_) if Instant::now() >= self.end => return Ok(None),
@@ -80,7 +85,7 @@ impl<C: Claim> Waiting<C> {
                 match self.app.rest(self.following.changed(), Some(alarm)).await {
                     Woken::Changed(()) => {
                         self.following.follow(&self.app);
-                        break self.following.turn(&self.app);
+                        break self.turn();
                     }
                     Woken::Leave(why) => return Err(why.into()),
                     Woken::Time => {}
@@ -119,6 +124,7 @@ impl<C: Claim> Waiting<C> {
     /// The turn came while waiting.
     async fn granted(&mut self, grant: C::Grant) -> Answer<C> {
         let revision = self.app.revision();
+        self.request.waited = self.request.caller.received.elapsed();
         self.granted_at(revision, grant).await
     }
 
@@ -128,7 +134,7 @@ impl<C: Claim> Waiting<C> {
             _ if self.following.claim.ends(&self.app, &grant) => Span::ZERO,
             Some(renewal) => match renewal.renew(&self.app).await {
                 // What was handed to it may be in flight until the session is surely over.
-                Renewed::Lost(_) if C::GIVE_BACK.is_some() => {
+                Renewed::Lost(_) if C::IS_HANDED => {
                     return Err(session_expired(holder).after_entry());
                 }
                 Renewed::Lost(_) => return Err(session_expired(holder)),
@@ -136,48 +142,36 @@ impl<C: Claim> Waiting<C> {
             },
             None => self.app.valid_for(holder).await,
         };
-        Ok(self.said(revision, Claimed::Granted(grant, valid_for)))
+        Ok(self.said(revision, Claimed::Granted(grant, Valid { waited: self.request.waited, valid_for })))
     }
 
     fn said(&self, revision: Revision, outcome: Claimed<C>) -> Done<Claimed<C>> {
         Done { revision, replayed: self.replayed, outcome }
     }
 
-    /// Somebody took the claim back: a retry's forerunner that timed out, or the session itself. As long as the session
+    /// Somebody took the claim back: a later request that timed out, or the session itself. As long as the session
     /// lives the call stands in line again; answers if it is granted at once. A claim that is handed something is out of
     /// the line because of that, and takes it here.
     async fn stand_again(&mut self) -> Result<Option<Done<Claimed<C>>>, Fault> {
         let session = self.following.session;
         let is_alive = self.app.node.read(|store| store.session(session).is_some());
-        let may_go_on = match C::GIVE_BACK {
+        let may_go_on = if C::IS_HANDED {
             // A private session goes with its last place. A retry is handed what the call before was.
-            Some(_) => self.replayed || self.renewal.is_some(),
-            None => self.replayed && self.renewal.is_some(),
+            self.replayed || self.renewal.is_some()
+        } else {
+            self.replayed && self.renewal.is_some()
         };
         if !is_alive && !may_go_on {
             return Err(self.ended());
         }
-        let caller = self.caller.clone().until(self.app.deadline());
         let claim = &mut self.following.claim;
-        let Done { revision, replayed, outcome } = match self.app.ask(claim, caller).await {
-            Ok(done) => done,
-            Err(NotMade::Fault(fault)) if claim.begin_anew(&fault) => {
-                // What it is handed from now on is of no call before.
-                (self.replayed, self.caller.idempotency) = (false, None);
-                return Ok(None);
-            }
-            Err(NotMade::Fault(fault)) => return Err(fault),
-            Err(NotMade::Missed(missed, revision)) => {
-                self.withdrawal.settle();
-                return Err(self.app.in_words(claim, missed, revision).await);
-            }
-        };
+        let Done { revision, replayed, outcome } = self.request.ask(&self.app, claim).await?;
         self.replayed |= replayed;
         let session = match &outcome {
             Turn::Granted(grant) => claim.holder(grant),
             Turn::Waiting(place) => claim.standing(place).session,
             Turn::Gone => {
-                self.withdrawal.settle();
+                self.request.withdrawal.settle();
                 return Err(claim.missed(&self.app, Missed::default()).at_revision(revision));
             }
         };
@@ -185,14 +179,7 @@ impl<C: Claim> Waiting<C> {
             renewal.session = session;
         }
         if let Turn::Granted(grant) = outcome {
-            if C::GIVE_BACK.is_some() && self.renewal.is_some() && self.caller.idempotency.is_none() {
-                // What it was handed goes back with its own session, until its caller is told. With a key the retry has it.
-                self.withdrawal.arm(Undo::Close(session));
-            }
             return self.granted_at(revision, grant).await.map(Some);
-        }
-        if C::GIVE_BACK.is_some() {
-            self.withdrawal.arm(Undo::Program(claim.withdrawal(session).into()));
         }
         self.app.catch_up(revision).await?;
         self.following.session = session;
@@ -206,7 +193,7 @@ impl<C: Claim> Waiting<C> {
         if *session != NO_SESSION {
             return session_expired(*session);
         }
-        self.withdrawal.settle();
+        self.request.withdrawal.settle();
         claim.missed(&self.app, Missed::default()).at_revision(self.app.revision())
     }
 
@@ -214,10 +201,10 @@ impl<C: Claim> Waiting<C> {
     async fn time_is_up(&mut self) -> Answer<C> {
         if let Some(nothing) = self.following.claim.nothing() {
             let (revision, _) = self.leave().await?;
-            return Ok(self.said(revision, Claimed::Granted(nothing, Span::ZERO)));
+            return Ok(self.said(revision, Claimed::Granted(nothing, Valid::default())));
         }
         let revision = self.app.revision();
-        let place = match self.following.turn(&self.app) {
+        let place = match self.turn() {
             Turn::Waiting(place) => place,
             // It came in the last moment.
             Turn::Granted(grant) => return self.granted(grant).await,
@@ -225,13 +212,19 @@ impl<C: Claim> Waiting<C> {
         };
         let mut standing = self.following.claim.standing(&place);
         if self.keep {
-            let valid_for = match &self.renewal {
-                Some(renewal) => renewal.valid_for().into(),
+            let waited = self.request.caller.received.elapsed();
+            let valid_for = match &mut self.renewal {
+                Some(renewal) => {
+                    if renewal.is_due() {
+                        renewal.renew(&self.app).await;
+                    }
+                    renewal.valid_for().into()
+                }
                 None if standing.session == NO_SESSION => Span::ZERO,
                 None => self.app.valid_for(standing.session).await,
             };
             self.app.fill_in_validity(&mut standing.blockers).await;
-            return Ok(self.said(revision, Claimed::Kept(place, standing, valid_for)));
+            return Ok(self.said(revision, Claimed::Kept(place, standing, Valid { waited, valid_for })));
         }
         let (revision, grant) = self.leave().await?;
         if let Some(grant) = grant {
@@ -248,10 +241,10 @@ impl<C: Claim> Waiting<C> {
 
     /// An error is true of the claim, too: nothing is left of it, or it says that something may be.
     async fn failed(&mut self, fault: Fault) -> Answer<C> {
-        if self.withdrawal.is_settled() || fault.effect == Effect::Unknown {
+        if self.request.withdrawal.is_settled() || fault.effect == Effect::Unknown {
             return Err(fault);
         }
-        if self.withdrawal.stands() || self.app.is_cut_off() {
+        if self.request.withdrawal.stands() || self.app.is_cut_off() {
             return Err(fault.after_entry());
         }
         self.give_up(fault).await
@@ -269,16 +262,15 @@ impl<C: Claim> Waiting<C> {
 
     /// Leave the line for good; the grant, if that came first.
     async fn leave(&mut self) -> Result<(Revision, Option<C::Grant>), Fault> {
-        let withdraw = self.following.claim.withdrawal(self.following.session).encode();
-        let deadline = self.app.deadline();
-        let caller = self.caller.unconditional().until(deadline);
-        let reply = self.app.propose(caller, Action::One(withdraw)).await?;
-        self.app.node.wait_revision(reply.revision, deadline).await?;
-        self.withdrawal.settle();
-        let grant = match self.following.turn(&self.app) {
-            Turn::Granted(grant) if self.following.claim.holds_good(&grant) => Some(grant),
-            _ => None,
-        };
-        Ok((reply.revision, grant))
+        let Following { claim, session, .. } = &self.following;
+        let (revision, is_left_to_others) = self.request.withdraw(&self.app, claim, *session).await?;
+        if let Turn::Granted(grant) = self.following.turn(&self.app)
+            && self.following.claim.holds_good(&grant)
+            && (!is_left_to_others || self.following.claim.ends(&self.app, &grant))
+        {
+            return Ok((revision, Some(grant)));
+        }
+        self.request.withdrawal.settle();
+        Ok((revision, None))
     }
 }

@@ -58,16 +58,15 @@ impl App {
         place: Admitted,
         claim: C,
     ) -> Result<Done<Stream<InLine<C>>>, Fault> {
-        let (received, alone) = (caller.received, caller.unconditional());
-        let Made { claim, done, session, mut withdrawal } = self.make(caller, patience, claim).await?;
+        let Made { claim, done, session, mut request } = self.make(caller, patience, claim).await?;
         self.catch_up(done.revision).await?;
         let following = Following::new(claim, session);
-        withdrawal.settle();
-        let opened =
-            Opened { session, received, until: patience.wait.map(|wait| received + wait.as_duration()) };
+        let opened = Opened { session, replayed: done.replayed, wait: patience.wait };
         let in_line =
             InLine { following, keys: Vec::new(), changed: true, told: Told::default(), overdue: false };
-        Ok(done.map(|_| Stream::new(self, &alone, hold, opened, place, in_line)))
+        let stream = Stream::open(self, &request.caller, hold, opened, place, in_line).await?;
+        request.withdrawal.settle();
+        Ok(done.map(|_| stream))
     }
 }
 

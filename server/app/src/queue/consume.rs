@@ -4,19 +4,21 @@
 //! messages are unsettled at a time; each one that is settled makes room for the next. They depend on the session of the
 //! stream: when it goes, so do they, back to the queue.
 
-use std::time::Instant;
-
 use coracle_api::{Code, Span};
+use coracle_recipes::Verb;
 use coracle_recipes::queue::{
     self, Delivered, OneConsumer, Operation, Outcome, Receive, Terms, Ticket, Turn,
 };
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Revision, Selection, SessionId, View};
 
-use super::receive::give_back;
+use super::receive::{give_back, through};
 use super::{Received, watching};
 use crate::claim::{Blocker, Standing};
+use crate::hand_out::HandedOut;
 use crate::hold::{Frame, Held, Hold, Holding, Opened, Stream, Told};
+use crate::session;
+use crate::withdrawal::Withdrawal;
 use crate::write::Done;
 use crate::{Admitted, App, Caller, Fault};
 
@@ -30,6 +32,8 @@ pub struct Consuming {
     revision: Revision,
     /// Its place in the line, while it is there.
     ticket: Option<Ticket>,
+    /// Leaves that place when the stream is dropped: the session may live on, and nobody would collect.
+    place: Option<Withdrawal>,
     told: Told,
 }
 
@@ -55,14 +59,14 @@ pub async fn consume(
     wanted: Consume,
 ) -> Result<Done<Stream<Consuming>>, Fault> {
     let Consume { queue, terms, open, wait } = wanted;
-    let (session, received, alone) = (open.id, Instant::now(), caller.unconditional());
-    let until = wait.map(|wait| caller.received + wait.as_duration());
-    let done = app.write(caller, coracle_store::Operation::OpenSession(open)).await?;
-    let revision = done.revision;
+    let (terms, alone) = (through(app, terms), caller.unconditional());
+    let Done { revision, replayed, outcome: (session, _) } = session::open(app, caller, open).await?;
     let told = Told::default();
-    let consuming = Consuming { app: app.clone(), queue, terms, session, revision, ticket: None, told };
-    let opened = Opened { session, received, until };
-    Ok(done.map(|_| Stream::new(app, &alone, hold, opened, place, consuming)))
+    let consuming =
+        Consuming { app: app.clone(), queue, terms, session, revision, ticket: None, place: None, told };
+    let stream =
+        Stream::open(app, &alone, hold, Opened { session, replayed, wait }, place, consuming).await?;
+    Ok(Done { revision, replayed, outcome: stream })
 }
 
 impl Held for Consuming {
@@ -141,13 +145,19 @@ impl Consuming {
         operation: Operation,
     ) -> Result<Option<Delivered>, Fault> {
         let (queue, caller) = (self.queue.clone(), holding.caller.clone().until(self.app.deadline()));
-        let undo = move |outcome| give_back(queue, outcome, false);
-        let done = self.app.hand_out(caller, operation, undo).await?;
+        let HandedOut { done, mut withdrawal, .. } =
+            self.app.hand_out(caller, &operation.into(), give_back(queue, false)).await?;
         self.app.catch_up(done.revision).await?;
-        match done.outcome {
-            Outcome::Delivered(delivered) => Ok(Some(delivered)),
-            Outcome::Waiting(ticket, ..) => {
-                self.ticket = Some(ticket);
+        if let Some(mut before) = self.place.take() {
+            before.settle();
+        }
+        match Operation::outcome(done.outcome) {
+            Some(Outcome::Delivered(delivered)) => {
+                withdrawal.settle();
+                Ok(Some(delivered))
+            }
+            Some(Outcome::Waiting(ticket, ..)) => {
+                (self.ticket, self.place) = (Some(ticket), Some(withdrawal));
                 Ok(None)
             }
             other => Err(Fault::odd(&other)),

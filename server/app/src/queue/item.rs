@@ -159,15 +159,15 @@ pub async fn hold_item(
     place: Admitted,
     wanted: Send,
 ) -> Result<Done<HeldOrNot>, Fault> {
-    let (received, queue) = (caller.received, wanted.queue.clone());
+    let queue = wanted.queue.clone();
     let alone = caller.unconditional();
     let done = one(app, caller, wanted).await?;
     let (sent, revision) = (done.outcome, done.revision);
     let outcome = match sent.session {
         Some(session) => {
-            let opened = Opened { session, received, until: None };
+            let opened = Opened { session, replayed: done.replayed, wait: None };
             let item = HeldItem { app: app.clone(), queue, id: sent.id, session, revision };
-            HeldOrNot::Held(Box::new(Stream::new(app, &alone, hold, opened, place, item)))
+            HeldOrNot::Held(Box::new(Stream::open(app, &alone, hold, opened, place, item).await?))
         }
         None => HeldOrNot::Not(SentOne { sent, valid_for: None }),
     };

@@ -5,6 +5,7 @@
 //! idempotency key.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use coracle_api::{Code, Span};
 use coracle_recipes::queue::{
@@ -15,9 +16,11 @@ use coracle_recipes::{self as recipes, Turn};
 use coracle_store::{Attach, Key, Revision, Selection, SessionId, Store};
 
 use super::generation;
-use crate::claim::{Claim, Claimed, GiveBack, Missed, Patience, Standing, TurnOf};
+use crate::claim::{Claim, Claimed, Missed, Patience, Stakes, Standing, TurnOf};
+use crate::hand_out::GiveBack;
 use crate::session::{self, TTL_DEFAULT};
 use crate::soon::Soon;
+use crate::withdrawal::Undo;
 use crate::write::Done;
 use crate::{App, Caller, Fault, draw_session};
 
@@ -36,6 +39,8 @@ pub struct Received {
     pub delivered: Delivered,
     /// How long the session is good for that the messages depend on, if they depend on one.
     pub valid_for: Option<Span>,
+    /// How long the request had been here when their time began, or less.
+    pub waited: Duration,
     /// The items of the generations for which a message stands, the first of each.
     pub batches: BTreeMap<u64, Vec<Item>>,
 }
@@ -58,6 +63,7 @@ pub async fn receive(
         let (attach, private) = session::private(TTL_DEFAULT);
         (patience.attach, patience.private) = (attach, Some(private));
     }
+    let terms = if wait { through(app, terms) } else { terms };
     let asked = queue::Receive { queue: queue.clone(), terms, attach: patience.attach.clone(), wait, acks };
     match app.claim(caller, patience, Receive { asked, ticket: None, acked: Vec::new() }).await? {
         Soon::Now(done) => Ok(Soon::Now(received(app, &queue, done).await?)),
@@ -74,14 +80,14 @@ pub async fn receive(
 async fn received(app: &App, queue: &str, done: Done<Claimed<Receive>>) -> Result<Done<Received>, Fault> {
     let Done { revision, replayed, outcome } = done;
     // Nobody can ask for a place to be kept.
-    let Claimed::Granted(delivered, valid_for) = outcome else {
+    let Claimed::Granted(delivered, valid) = outcome else {
         return Ok(Done { revision, replayed, outcome: Received::default() });
     };
-    let valid_for = delivered.session.map(|_| valid_for);
+    let valid_for = delivered.session.map(|_| valid.valid_for);
     if delivered.messages.iter().any(|message| batch_of(message).is_some()) {
         app.catch_up(revision).await?;
     }
-    let outcome = Received { valid_for, ..Received::at_hand(app, queue, delivered) };
+    let outcome = Received { valid_for, waited: valid.waited, ..Received::at_hand(app, queue, delivered) };
     Ok(Done { revision, replayed, outcome })
 }
 
@@ -101,24 +107,38 @@ impl Received {
             (number, generation::read(&found.unwrap_or_default()).0)
         };
         let batches = delivered.messages.iter().filter_map(batch_of).map(first).collect();
-        Self { delivered, valid_for: None, batches }
+        Self { delivered, batches, ..Self::default() }
     }
 }
 
+/// The terms of one that waits through this node.
+pub(super) fn through(app: &App, terms: Terms) -> Terms {
+    Terms { node: app.knows_claims().then(|| app.id()), ..terms }
+}
+
+fn receipt(message: &Delivery) -> Receipt {
+    Receipt { id: message.id, delivery: message.delivery }
+}
+
 /// What gives back what a receive (or a collection) got whose caller is gone: it leaves neither a ghost in the line nor a
-/// message that waits for its visibility to end.
-pub(super) fn give_back(queue: Box<str>, outcome: Outcome, is_keyed: bool) -> Option<Operation> {
-    match outcome {
-        Outcome::Waiting(ticket, ..) => Some(Operation::Leave(queue, ticket)),
-        // With a key the retry has them.
-        Outcome::Delivered(delivered) if !is_keyed && !delivered.messages.is_empty() => {
-            let receipt = |message: &Delivery| Receipt { id: message.id, delivery: message.delivery };
-            let receipts = delivered.messages.iter().map(receipt).collect();
-            let nack = Nack { uncounted: true, ..Nack::default() };
-            Some(Operation::Nack(Receipts { queue, receipts, all: false }, nack))
-        }
-        _ => None,
-    }
+/// message that waits for its visibility to end. A session that was opened for it alone goes too.
+pub(super) fn give_back(queue: Box<str>, is_private: bool) -> GiveBack {
+    Box::new(move |outcome| {
+        let recipes::Outcome::Queue(outcome) = outcome else { return None };
+        let operation = match outcome {
+            Outcome::Waiting(ticket, ..) => Operation::Leave(queue, *ticket),
+            Outcome::Delivered(Delivered { session: Some(session), .. }) if is_private => {
+                return Some(Undo::Close(*session));
+            }
+            Outcome::Delivered(delivered) if !delivered.messages.is_empty() => {
+                let receipts = delivered.messages.iter().map(receipt).collect();
+                let nack = Nack { uncounted: true, ..Nack::default() };
+                Operation::Nack(Receipts { queue, receipts, all: false }, nack)
+            }
+            _ => return None,
+        };
+        Some(Undo::Program(Box::new(operation.into())))
+    })
 }
 
 impl Claim for Receive {
@@ -126,15 +146,33 @@ impl Claim for Receive {
     /// The session that waits.
     type Place = SessionId;
 
-    const GIVE_BACK: Option<GiveBack> = Some(|asked, outcome, is_keyed| {
-        let (recipes::Operation::Queue(asked), recipes::Outcome::Queue(outcome)) = (asked, outcome) else {
-            return None;
-        };
-        let (Operation::Receive(queue::Receive { queue, .. }) | Operation::Collect(queue, _)) = asked else {
-            return None;
-        };
-        give_back(queue, outcome, is_keyed).map(Into::into)
-    });
+    const IS_HANDED: bool = true;
+
+    fn give_back(&self) -> Option<GiveBack> {
+        let give_back = give_back(self.asked.queue.clone(), matches!(self.asked.attach, Attach::Private(_)));
+        if !self.asked.terms.at_most_once {
+            return Some(give_back);
+        }
+        // Such messages cannot go back. Only a retry can still have them.
+        Some(Box::new(|outcome| {
+            give_back(outcome).filter(|_| matches!(outcome, recipes::Outcome::Queue(Outcome::Waiting(..))))
+        }))
+    }
+
+    /// Its ticket is its own, and so are its receipts.
+    fn stakes(&self, _: SessionId) -> Stakes {
+        Vec::new()
+    }
+
+    fn still_has(&mut self, store: &Store, delivered: &mut Delivered) -> bool {
+        if !self.asked.terms.at_most_once {
+            delivered
+                .messages
+                .retain(|message| queue::is_current(store.view(), &self.asked.queue, receipt(message)));
+        }
+        delivered.session = delivered.session.filter(|_| !delivered.messages.is_empty());
+        !delivered.messages.is_empty()
+    }
 
     /// In line, it collects what it was assigned.
     fn operation(&self) -> recipes::Operation {
@@ -153,7 +191,9 @@ impl Claim for Receive {
     fn answered(&mut self, outcome: recipes::Outcome) -> Option<TurnOf<Self>> {
         match outcome {
             recipes::Outcome::Queue(Outcome::Delivered(mut delivered)) => {
-                if !self.acked.is_empty() {
+                if self.acked.is_empty() {
+                    self.acked.clone_from(&delivered.acked);
+                } else {
                     delivered.acked.clone_from(&self.acked);
                 }
                 Some(Turn::Granted(delivered))
@@ -203,16 +243,17 @@ impl Claim for Receive {
         delivered.session.is_none()
     }
 
+    fn has_lost_its_place(&self, refused: &Fault) -> bool {
+        refused.code == Code::SessionExpired && self.ticket.is_some()
+    }
+
     /// The receipts that it came with are settled, and its own session went with its last place.
-    fn begin_anew(&mut self, refused: &Fault) -> bool {
-        if refused.code != Code::SessionExpired || self.ticket.take().is_none() {
-            return false;
-        }
+    fn begin_anew(&mut self) {
+        self.ticket = None;
         self.asked.acks.clear();
         if let Attach::Private(open) = &mut self.asked.attach {
             open.id = draw_session();
         }
-        true
     }
 
     fn nothing(&self) -> Option<Delivered> {

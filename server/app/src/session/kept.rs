@@ -36,7 +36,10 @@ impl Held for Kept {
 
     async fn look(&mut self, holding: &mut Holding<Taken>) -> Result<(), Fault> {
         if !holding.is_granted() {
-            if self.is_written {
+            if holding.valid_for().is_zero() {
+                // A repeated request whose session could not be renewed: nothing is said to be held.
+                holding.app.barrier(holding.app.deadline()).await?;
+            } else if self.is_written {
                 holding.acquired(self.seen, Some(Mode::Exclusive));
             } else {
                 holding.set_granted(true);

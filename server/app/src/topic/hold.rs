@@ -9,7 +9,7 @@ use coracle_api::Span;
 use coracle_raft::node::Watch;
 use coracle_recipes::topic::{self, Receive, Received};
 use coracle_store::command::OpenSession;
-use coracle_store::{Attach, Key, Millis, Operation, Revision, Selection, SessionId, Timestamp, session};
+use coracle_store::{Attach, Key, Millis, Revision, Selection, SessionId, Timestamp, session};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -59,14 +59,14 @@ pub async fn hold(
     if app.node.read(|store| topic::subscription(store.view(), &receive.from).is_none()) {
         return Err(super::fault(&topic::Refusal::NoSubscription).at_revision(app.revision()));
     }
-    let (alone, session, received) = (caller.unconditional(), draw_session(), Instant::now());
-    let until = wait.map(|wait| caller.received + wait.as_duration());
-    let open = OpenSession::new(session, Millis(hold.ttl.as_millis()));
-    let done = app.write(caller, Operation::OpenSession(open)).await?;
+    let (alone, open) =
+        (caller.unconditional(), OpenSession::new(draw_session(), Millis(hold.ttl.as_millis())));
+    let Done { revision, replayed, outcome: (session, _) } = crate::session::open(app, caller, open).await?;
     let receive = Receive { attach: Attach::Session(session), ..receive };
-    let consuming = Consuming::new(Receiving::new(app, alone.clone(), receive), session, done.revision);
-    let opened = Opened { session, received, until };
-    Ok(done.map(|_| Stream::new(app, &alone, hold, opened, place, consuming)))
+    let consuming = Consuming::new(Receiving::new(app, alone.clone(), receive), session, revision);
+    let stream =
+        Stream::open(app, &alone, hold, Opened { session, replayed, wait }, place, consuming).await?;
+    Ok(Done { revision, replayed, outcome: stream })
 }
 
 impl Consuming {
@@ -171,6 +171,7 @@ impl Held for Consuming {
             self.receiving.receive.max = room;
             let Answered::Received(revision, got) = self.receiving.ask().await? else { break };
             holding.app.catch_up(revision).await?;
+            self.receiving.told();
             self.granted(holding);
             let is_delivered = !got.deliveries.is_empty();
             if is_delivered || got.gap.is_some() {

@@ -4,9 +4,10 @@
 //! whoever waits. Of the receivers of one node only the first in line looks and asks; the others are woken when it
 //! has its answer. An entry is proposed only if there is something to hand out, and each entry hands out to one.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use coracle_api::{Code, Span};
+use coracle_recipes as recipes;
 use coracle_recipes::topic::{
     self, Nack, Name, Operation, Outcome, Position, Receipt, Receive, Received, Settle, Subscription,
 };
@@ -14,10 +15,12 @@ use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Revision, SessionId, View};
 
 use crate::app::draw_session;
+use crate::hand_out::HandedOut;
 use crate::refusal::session_expired;
 use crate::renewals::{Renewal, Renewed};
 use crate::rest::{Watches, Woken};
 use crate::soon::Soon;
+use crate::withdrawal::{Undo, Withdrawal};
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
@@ -32,6 +35,8 @@ pub struct Handed {
     pub acks: Vec<bool>,
     /// The session that the deliveries hang on, or the place of the one consumer, and how long it is good for.
     pub session: Option<(SessionId, Span)>,
+    /// How long the request had been here when their time began, or less.
+    pub waited: Duration,
 }
 
 /// Receive, for at most so long. It may come to nothing.
@@ -47,7 +52,8 @@ pub async fn receive(
     let received = caller.received;
     let mut receiving = Receiving::new(app, caller, receive);
     let mut answered = receiving.ask().await?;
-    while answered.goes_on(wait, received) {
+    let follows = |last| last == Last::GivenBack || (last == Last::Repeated && !wait.is_zero());
+    while answered.goes_on(wait, received) || (follows(receiving.last) && !answered.is_final()) {
         answered = receiving.ask().await?;
     }
     if answered.is_final() || wait.is_zero() {
@@ -74,6 +80,20 @@ pub(super) struct Receiving {
     settled: Vec<bool>,
     private: Option<Private>,
     replayed: bool,
+    last: Last,
+    waited: Duration,
+    /// Gives back what the last entry handed out, until the caller is told.
+    untold: Option<Withdrawal>,
+}
+
+/// Whose entry the last one was.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Last {
+    Own,
+    /// Of an earlier request with this key, which may have gone on if it waited.
+    Repeated,
+    /// The same, and it gave back what it was handed.
+    GivenBack,
 }
 
 /// The private session of a receive.
@@ -109,23 +129,47 @@ impl Receiving {
             Attach::Private(open) => Some(Private { open: open.clone(), renewal: None }),
             Attach::None | Attach::Session(_) | Attach::Keep => None,
         };
-        Self { app: app.clone(), receive, caller, part: 0, settled: Vec::new(), private, replayed: false }
+        Self {
+            app: app.clone(),
+            receive,
+            caller,
+            part: 0,
+            settled: Vec::new(),
+            private,
+            replayed: false,
+            last: Last::Own,
+            waited: Duration::ZERO,
+            untold: None,
+        }
     }
 
     /// Propose the receive.
     pub async fn ask(&mut self) -> Result<Answered, Fault> {
         let caller = self.caller.part(self.part).until(self.app.deadline());
+        self.last = Last::Own;
+        // What is acknowledged at once cannot go back.
+        let from = (!self.receive.ack).then(|| self.receive.from.clone());
+        let undo = Box::new(move |outcome: &recipes::Outcome| give_back(from?, outcome));
+        let operation = Operation::Receive(self.receive.clone()).into();
+        let HandedOut { done, withdrawal, was_given_back } =
+            match self.app.hand_out(caller, &operation, undo).await {
+                Err(fault) if fault.code == Code::SubscriptionBusy => return Ok(Answered::Busy(fault)),
+                handed => handed?,
+            };
+        // A refusal is not remembered, so its key is still free.
         self.part += 1;
-        // A retry under the same key finds the deliveries, and wants to settle them.
-        let is_kept = self.caller.idempotency.is_some() || self.receive.ack;
-        let from = self.receive.from.clone();
-        let undo = move |outcome| if is_kept { None } else { give_back(from, outcome) };
-        let done = match self.app.hand_out(caller, Operation::Receive(self.receive.clone()), undo).await {
-            Err(fault) if fault.code == Code::SubscriptionBusy => return Ok(Answered::Busy(fault)),
-            done => done?,
+        self.untold = Some(withdrawal);
+        let recipes::Outcome::Topic(Outcome::Received(mut got)) = done.outcome else {
+            return Err(Fault::odd(&done.outcome));
         };
-        let Outcome::Received(got) = done.outcome else { return Err(Fault::odd(&done.outcome)) };
-        self.replayed |= done.replayed;
+        if done.replayed {
+            (self.replayed, self.last) =
+                (true, if was_given_back { Last::GivenBack } else { Last::Repeated });
+            let Receive { from, ack, .. } = &self.receive;
+            self.app.node.read(|store| {
+                got.deliveries.retain(|it| *ack || topic::is_current(store.view(), from, it.receipt));
+            });
+        }
         // Acknowledged once, in the first entry that was not refused.
         if !self.receive.acks.is_empty() {
             self.receive.acks.clear();
@@ -135,6 +179,13 @@ impl Receiving {
             self.follow_session(session, done.revision, done.replayed).await?;
         }
         Ok(Answered::Received(done.revision, got))
+    }
+
+    /// The caller has what the last entry handed out.
+    pub fn told(&mut self) {
+        if let Some(mut untold) = self.untold.take() {
+            untold.settle();
+        }
     }
 
     /// A repeated call has the private session of the one before it. It lives if something hangs on it: the place of the one
@@ -179,6 +230,7 @@ impl Receiving {
             let ready = app.node.read(|store| seen.look(store.view(), &name, &self.receive.attach));
             match ready {
                 Ready::Gone | Ready::Yes => {
+                    self.waited = self.caller.received.elapsed();
                     answered = Box::pin(self.ask()).await?;
                     if answered.is_final() {
                         drop(first);
@@ -226,7 +278,7 @@ impl Receiving {
         }
     }
 
-    async fn answer(self, answered: Answered) -> Result<Done<Handed>, Fault> {
+    async fn answer(mut self, answered: Answered) -> Result<Done<Handed>, Fault> {
         let (revision, received) = match answered {
             Answered::Received(revision, received) => (revision, received),
             Answered::Busy(fault) => return Err(fault),
@@ -234,15 +286,16 @@ impl Receiving {
         // Also of one that has become the one consumer, and got nothing yet.
         let is_own = self.private.is_some() && matches!(self.receive.attach, Attach::Session(_));
         let holds = received.session.filter(|_| is_own || !received.deliveries.is_empty());
-        let session = match (holds, self.private.map(|private| ttl(&private.open))) {
+        let session = match (holds, self.private.as_ref().map(|private| ttl(&private.open))) {
             (None, _) => None,
-            (Some(session), Some(ttl)) if self.caller.received.elapsed() < ttl.as_duration() / 3 => {
+            (Some(session), Some(ttl)) if !self.replayed && self.waited.is_zero() => {
                 self.app.renewals.note(session, self.caller.received, ttl.as_duration());
                 Some((session, ttl))
             }
             (Some(session), _) => Some((session, self.app.valid_for(session).await)),
         };
-        let outcome = Handed { received, acks: self.settled, session };
+        self.told();
+        let outcome = Handed { received, acks: self.settled, session, waited: self.waited };
         Ok(Done { revision, replayed: self.replayed, outcome })
     }
 }
@@ -252,11 +305,11 @@ fn ttl(open: &OpenSession) -> Span {
 }
 
 /// What gives back what was handed out to somebody who is gone.
-fn give_back(from: Name, outcome: Outcome) -> Option<Operation> {
-    let Outcome::Received(got) = outcome else { return None };
+fn give_back(from: Name, outcome: &recipes::Outcome) -> Option<Undo> {
+    let recipes::Outcome::Topic(Outcome::Received(got)) = outcome else { return None };
     let receipts: Vec<Receipt> = got.deliveries.iter().map(|delivery| delivery.receipt).collect();
     let nack = Settle::Nack(Nack { uncounted: true, ..Nack::default() });
-    (!receipts.is_empty()).then_some(Operation::Settle(from, receipts, nack))
+    (!receipts.is_empty()).then(|| Undo::Program(Box::new(Operation::Settle(from, receipts, nack).into())))
 }
 
 /// The name of the line of those who receive through this node.

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use coracle_api::{Code, Problem, Span};
 use coracle_app::{Admitted, Caller};
 use coracle_store::command::Condition;
-use coracle_store::{Idempotency, Principal, Revision, SessionId, limits};
-use http::{HeaderMap, HeaderName, Method, Uri, header};
+use coracle_store::{ClaimId, Idempotency, Principal, Revision, SessionId, limits};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
 
@@ -29,6 +29,7 @@ pub const WAIT_MAX: Span = match Span::from_secs(600) {
 const PREFER: HeaderName = HeaderName::from_static("prefer");
 const IF_HELD: HeaderName = HeaderName::from_static("if-held");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+pub const CLAIM: HeaderName = HeaderName::from_static("coracle-claim");
 pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// What a connection knows about its client.
@@ -65,6 +66,8 @@ pub struct Call {
     pub uri: Uri,
     pub headers: HeaderMap,
     pub query: Query,
+    /// Once it is read: see [`Call::claim`].
+    claim: ClaimId,
     /// Until it is read.
     pub body: Option<Incoming>,
     pub peer: Arc<Peer>,
@@ -91,6 +94,7 @@ impl Call {
             uri: parts.uri,
             headers: parts.headers,
             query,
+            claim: ClaimId::UNNAMED,
             body: Some(body),
             taken_in: None,
             peer,
@@ -146,6 +150,23 @@ impl Call {
         text.parse().map(Some).map_err(|()| bad_query(name, "not a session id of 16 hex digits"))
     }
 
+    /// `claim=NAME`: which of its session's claims the caller speaks of. `fits` is false where the other parameters leave no
+    /// room for that. Answers the name, if the log will know it.
+    pub fn claim(&mut self, fits: bool) -> Answer<Option<HeaderValue>> {
+        let Some(name) = self.twin("claim", &CLAIM)? else { return Ok(None) };
+        if !(1..=255).contains(&name.len()) || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(bad_query("claim", "1 to 255 visible characters of ASCII, such as a UUID"));
+        }
+        if !fits {
+            return Err(bad_query(
+                "claim",
+                "only with session; not with ttl, hold, reentrant, convert or rejoin",
+            ));
+        }
+        self.claim = ClaimId::of(&name);
+        Ok(HeaderValue::try_from(name).ok().filter(|_| self.edge.knows_claims()))
+    }
+
     /// The guards of `If-Held` headers and `if_held` parameters: `locks/NAME; token=N`.
     pub fn guards(&mut self) -> Answer<Vec<Condition>> {
         let mut guards = Vec::new();
@@ -175,6 +196,11 @@ impl Call {
             let detail = format!("1 to {} bytes", limits::IDEMPOTENCY_KEY_BYTES);
             return Err(Problem::invalid("header", "idempotency-key", detail).into());
         }
+        Ok(Some(Idempotency { key: key.into(), fingerprint: self.fingerprint(body, false) }))
+    }
+
+    /// A hash of what is asked. How long it waits is no part of that: a retry asks for the rest of its time.
+    fn fingerprint(&self, body: &[u8], with_wait: bool) -> u64 {
         let mut hasher = xxhash_rust::xxh3::Xxh3::new();
         let mut part = |bytes: &[u8]| {
             hasher.update(&(bytes.len() as u64).to_le_bytes());
@@ -182,7 +208,9 @@ impl Call {
         };
         part(self.method.as_str().as_bytes());
         part(self.uri.path().as_bytes());
-        for (name, value) in self.query.canonical() {
+        for (name, value) in
+            self.query.canonical().into_iter().filter(|(name, _)| with_wait || *name != "wait")
+        {
             part(name.as_bytes());
             part(value.as_bytes());
         }
@@ -190,7 +218,7 @@ impl Call {
             self.headers.get_all(name).iter().for_each(|value| part(value.as_bytes()));
         }
         part(body);
-        Ok(Some(Idempotency { key: key.into(), fingerprint: hasher.digest() }))
+        hasher.digest()
     }
 
     /// The guards and idempotency key of a change, and the end of the parameters: nothing is known beyond them.
@@ -198,7 +226,9 @@ impl Call {
         let guards = self.guards()?;
         let idempotency = self.idempotency(body)?;
         self.query.done()?;
-        Ok(Caller { guards, idempotency, ..self.plain() })
+        let waits = || self.query.canonical().iter().any(|(name, _)| *name == "wait");
+        let former_fingerprint = (idempotency.is_some() && waits()).then(|| self.fingerprint(body, true));
+        Ok(Caller { guards, idempotency, former_fingerprint, ..self.plain() })
     }
 
     /// The caller of a change whose request has no body.
@@ -216,13 +246,7 @@ impl Call {
 
     /// The caller without conditions.
     pub fn plain(&self) -> Caller {
-        Caller {
-            principal: self.peer.principal.clone(),
-            guards: Vec::new(),
-            idempotency: None,
-            received: self.received,
-            deadline: self.deadline,
-        }
+        Caller { claim: self.claim, ..Caller::new(self.peer.principal.clone(), self.received, self.deadline) }
     }
 
     /// Begin to wait: give up the place among the requests worked on, and all that is left of the request. Its text is

@@ -88,6 +88,7 @@ impl Asked {
 /// The problem of a claim that is not granted, and all that can go wrong.
 pub async fn answer<C: Said>(mut call: Call, asked: Asked, body: &[u8], claim: C) -> Answer {
     let Asked { patience, hold } = asked;
+    let name = call.claim(patience.private.is_none())?;
     let opening = hold.map(|hold| holds::opening(&mut call, hold)).transpose()?;
     let caller = call.caller(body)?;
     let app = call.edge.app.clone();
@@ -101,11 +102,13 @@ pub async fn answer<C: Said>(mut call: Call, asked: Asked, body: &[u8], claim: C
     let soon = app.claim(caller, patience, claim).await?;
     Ok(respond::soon(soon, move |done: Done<Claimed<C>>| {
         let Done { revision, replayed, outcome } = done;
-        let response = match outcome {
-            Claimed::Granted(grant, valid_for) => C::granted(revision, &grant, valid_for),
-            Claimed::Kept(place, standing, valid_for) => C::kept(&app, revision, &place, standing, valid_for),
+        let (response, valid) = match outcome {
+            Claimed::Granted(grant, valid) => (C::granted(revision, &grant, valid.valid_for), valid),
+            Claimed::Kept(place, standing, valid) => {
+                (C::kept(&app, revision, &place, standing, valid.valid_for), valid)
+            }
         };
-        respond::replayed(response, replayed)
+        respond::named(respond::waited(respond::replayed(response, replayed), valid.waited), name)
     }))
 }
 

@@ -46,7 +46,7 @@ pub async fn receive(mut call: Call) -> Answer {
     let bound = ephemeral.is_some();
     let Ephemeral { attach, private, .. } = ephemeral.unwrap_or(Ephemeral::none(Attach::None));
     let visibility = visibility.map(|span| Millis(span.as_millis()));
-    let terms = Terms { max: u32::try_from(max).unwrap_or(1), visibility, bound, at_most_once };
+    let terms = Terms { max: u32::try_from(max).unwrap_or(1), visibility, bound, at_most_once, node: None };
     let caller = call.caller(&bytes)?;
     let queue = name.as_str().into();
     if let (Some(opening), Attach::Private(open)) = (opening, &attach) {
@@ -68,10 +68,12 @@ pub async fn receive(mut call: Call) -> Answer {
         soon => soon?,
     };
     Ok(respond::soon(soon, move |done| {
-        if is_raw {
-            return respond::replayed(raw(&done, at_most_once), done.replayed);
-        }
-        respond::done(&done, StatusCode::OK, &body::received(&done, at_most_once, &acks))
+        let response = if is_raw {
+            respond::replayed(raw(&done, at_most_once), done.replayed)
+        } else {
+            respond::done(&done, StatusCode::OK, &body::received(&done, at_most_once, &acks))
+        };
+        respond::waited(response, done.outcome.waited)
     }))
 }
 

@@ -42,12 +42,12 @@ fn rows() -> Vec<Endpoint> {
         post("/v1/barriers/{name}/enter", barriers::enter).says("Come, and wait until all have.")
             .more("With none of `session`, `ttl`, `hold=true` it takes an `id`, and nobody's end takes the arrival back. 202 is an \
                    arrival that is kept: ask again with its `generation`, on any node.")
-            .takes(&[ID, WAIT, KEEP.with(""), GENERATION]).trio().needs("id=a").changes()
+            .takes(&[ID, WAIT, KEEP.with(""), GENERATION]).trio().needs("id=a").claims().changes()
             .answers::<Entered>(200).answers::<Entering>(202).streams::<HoldFrame>("hold=true")
             .problems(&[BarrierNotFound, BarrierWaiting, BarrierBroken, MemberNotFound, TooManyWaiters, AlreadyExists]),
         post("/v1/barriers/{name}/leave", barriers::leave).says("Be out of a double barrier, and wait until all are.")
             .more("Whoever only waits to enter waits no more; that breaks a cyclic barrier for the others.")
-            .takes(&[ID, SESSION, WAIT, GENERATION]).needs("id=a").changes()
+            .takes(&[ID, SESSION, WAIT, GENERATION]).needs("id=a").claims().changes()
             .answers::<Leaving>(200).answers::<Leaving>(202)
             .problems(&[BarrierNotFound, NotHolder, SessionExpired, AlreadyExists]),
         post("/v1/barriers/{name}/open", barriers::open).says("Open a gate; one that is not there is made.")

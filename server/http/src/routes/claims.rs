@@ -56,13 +56,13 @@ fn semaphore_rows() -> Vec<Endpoint> {
             .takes(&[REASON]).changes().answers::<PermitsBroken>(200).problems(&[SemaphoreNotFound]),
         post("/v1/semaphores/{name}/acquire", semaphores::acquire).says("Take permits, or wait in line.")
             .more("202 is a place in the line, kept by its session: repeat the request on any node.")
-            .takes(PERMIT).takes(&[WAIT, KEEP, OWNER, NOTE]).trio().needs("ttl=1m").changes()
+            .takes(PERMIT).takes(&[WAIT, KEEP, OWNER, NOTE]).trio().needs("ttl=1m").claims().changes()
             .answers::<PermitsAcquired>(200).answers::<Waiting>(202).streams::<HoldFrame>("hold=true")
             .problems(&[PermitsExhausted, LimitMismatch, SemaphoreNotFound, WouldDeadlock, TooManyWaiters]),
         post("/v1/semaphores/{name}/release", semaphores::release).says("Give the permits back, or leave the line.")
-            .takes(CLAIM).changes().answers::<Released>(200).problems(&[NotHolder, SessionExpired]),
+            .takes(CLAIM).claims().changes().answers::<Released>(200).problems(&[NotHolder, SessionExpired]),
         post("/v1/semaphores/{name}/renew", semaphores::renew).says("Renew the session, if it holds permits.")
-            .takes(CLAIM).answers::<Renewed>(200).problems(&[NotHolder, SessionExpired]),
+            .takes(CLAIM).claims().answers::<Renewed>(200).problems(&[NotHolder, SessionExpired]),
         post("/v1/semaphores/{name}/transfer", semaphores::transfer).says("Hand the permits over to another session.")
             .takes(CLAIM).takes(&[TO]).changes().answers::<Renewed>(200).problems(&[NotHolder, SessionExpired, WouldDeadlock]),
     ]
@@ -79,15 +79,15 @@ fn election_rows() -> Vec<Endpoint> {
             .answers::<Election>(200).answers_with(200, Content::Value).problems(&[ElectionVacant]),
         post("/v1/elections/{name}/campaign", elections::campaign).says("Lead, or stand in line.")
             .more("The body is what the candidate says as the leader. 202 is a place in the line, kept by its session.")
-            .takes(&[PRIORITY, WAIT, KEEP, OWNER]).trio().needs("ttl=1m").value().sample("10.0.0.7:80").changes()
+            .takes(&[PRIORITY, WAIT, KEEP, OWNER]).trio().needs("ttl=1m").value().sample("10.0.0.7:80").claims().changes()
             .answers::<Elected>(200).answers::<Waiting>(202).streams::<HoldFrame>("hold=true")
             .problems(&[NotElected, WouldDeadlock, TooManyWaiters]),
         post("/v1/elections/{name}/proclaim", elections::proclaim).says("Say something else as the leader.")
             .takes(&[SESSION, TOKEN]).value().sample("10.0.0.7:81").changes().answers::<Renewed>(200).problems(&[NotLeader, SessionExpired]),
         post("/v1/elections/{name}/resign", elections::resign).says("Stop leading, or leave the line.")
-            .takes(CLAIM).takes(&[REJOIN]).changes().answers::<Resigned>(200).problems(&[NotLeader, SessionExpired]),
+            .takes(CLAIM).takes(&[REJOIN]).claims().changes().answers::<Resigned>(200).problems(&[NotLeader, SessionExpired]),
         post("/v1/elections/{name}/renew", elections::renew).says("Renew the session, if it leads.")
-            .takes(CLAIM).answers::<Renewed>(200).problems(&[NotLeader, SessionExpired]),
+            .takes(CLAIM).claims().answers::<Renewed>(200).problems(&[NotLeader, SessionExpired]),
         post("/v1/elections/{name}/transfer", elections::transfer).says("Make another session the leader.")
             .takes(CLAIM).takes(&[TO]).changes().answers::<Renewed>(200).problems(&[NotLeader, SessionExpired]),
     ]

@@ -198,6 +198,11 @@ impl Endpoint {
         self.takes(params::TRIO).problems(&[Code::SessionExpired, Code::TooLarge])
     }
 
+    /// `claim`: it can speak of one of several claims of a session.
+    pub fn claims(self) -> Self {
+        self.takes(&[params::CLAIM_NAME]).problems(&[Code::ClaimEnded])
+    }
+
     /// It changes state through the log.
     pub fn changes(mut self) -> Self {
         self.changes = true;

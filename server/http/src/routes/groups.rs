@@ -34,9 +34,9 @@ fn rows() -> Vec<Endpoint> {
             .takes(&[ID, SLOTS_OF]).waits().answers::<GroupMember>(200).problems(&[MemberNotFound]),
         put("/v1/groups/{name}/members/{id}", groups::join).says("Come, or say something new.")
             .more("The body is what the member says of itself. Who is there already needs none of `session`, `ttl`, `hold=true`.")
-            .takes(&[ID, PROGRESS]).trio().changes().value()
+            .takes(&[ID, PROGRESS]).trio().claims().changes().value()
             .answers::<Joined>(200).answers::<Joined>(201).streams::<HoldFrame>("hold=true").problems(&[MemberNotFound]),
         delete("/v1/groups/{name}/members/{id}", groups::leave).says("Go.")
-            .takes(&[ID, SESSION]).changes().answers::<Left>(200).problems(&[MemberNotFound]),
+            .takes(&[ID, SESSION]).claims().changes().answers::<Left>(200).problems(&[MemberNotFound]),
     ]
 }

@@ -34,7 +34,7 @@ fn rows() -> Vec<Endpoint> {
             .takes(&[PREFIX]).pages().waits().watches::<Lock>().answers::<Page<Lock>>(200),
         post("/v1/locks", locks::acquire_many).says("Take several locks at once, or none of them.")
             .more("It stands in the lines of all of them and is granted when it is at the head of each.")
-            .takes(&[WAIT, KEEP, OWNER]).trio().needs("ttl=1m").json_required::<AcquireMany>().sample(r#"{"items":[{"name":"a"},{"name":"b","mode":"shared"}]}"#).changes()
+            .takes(&[WAIT, KEEP, OWNER]).trio().needs("ttl=1m").json_required::<AcquireMany>().sample(r#"{"items":[{"name":"a"},{"name":"b","mode":"shared"}]}"#).claims().changes()
             .answers::<AcquiredMany>(200).answers::<Waiting>(202).streams::<HoldFrame>("hold=true")
             .problems(&[LockHeld, WouldDeadlock, TooManyWaiters]),
         get("/v1/locks/{name}", locks::show).says("Who holds a lock and who waits, in order.")
@@ -45,13 +45,13 @@ fn rows() -> Vec<Endpoint> {
             .takes(&[REASON]).changes().answers::<Broken>(200).problems(&[LockNotFound]),
         post("/v1/locks/{name}/acquire", locks::acquire).says("Take the lock, or wait in line.")
             .more("202 is a place in the line, kept by its session: repeat the request on any node.")
-            .takes(&[MODE, REENTRANT, CONVERT, WAIT, KEEP, OWNER, NOTE]).trio().needs("ttl=1m").changes()
+            .takes(&[MODE, REENTRANT, CONVERT, WAIT, KEEP, OWNER, NOTE]).trio().needs("ttl=1m").claims().changes()
             .answers::<Acquired>(200).answers::<Waiting>(202).streams::<HoldFrame>("hold=true")
             .problems(&[LockHeld, NotHolder, WouldDeadlock, TooManyWaiters]),
         post("/v1/locks/{name}/release", locks::release).says("Give the lock back, or leave the line.")
-            .takes(CLAIM).changes().answers::<Released>(200).problems(&[NotHolder, SessionExpired]),
+            .takes(CLAIM).claims().changes().answers::<Released>(200).problems(&[NotHolder, SessionExpired]),
         post("/v1/locks/{name}/renew", locks::renew).says("Renew the session, if it holds the lock.")
-            .takes(CLAIM).answers::<Renewed>(200).problems(&[NotHolder, SessionExpired]),
+            .takes(CLAIM).claims().answers::<Renewed>(200).problems(&[NotHolder, SessionExpired]),
         post("/v1/locks/{name}/transfer", locks::transfer).says("Hand the lock over to another session.")
             .takes(CLAIM).takes(&[TO]).changes().answers::<Renewed>(200).problems(&[NotHolder, SessionExpired, WouldDeadlock]),
     ]

@@ -288,7 +288,7 @@ fn shown(param: &Param, name: &str) -> Value {
 fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String, Value>) -> Value {
     let mut responses: BTreeMap<String, Value> = BTreeMap::new();
     for (status, content) in &row.answers {
-        let response = responses.entry(status.to_string()).or_insert_with(|| good(*status, row.changes));
+        let response = responses.entry(status.to_string()).or_insert_with(|| good(*status, row));
         let (kind, schema) = match content {
             Content::None => continue,
             Content::Value => {
@@ -315,7 +315,7 @@ fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
     }
     if let Some((frames, when)) = row.stream {
         let schema = schemas.answer(frames);
-        let response = responses.entry("200".to_owned()).or_insert_with(|| good(200, row.changes));
+        let response = responses.entry("200".to_owned()).or_insert_with(|| good(200, row));
         for kind in ["application/x-ndjson", "text/event-stream"] {
             let mut content = json!({ "schema": schema, "x-streaming": true });
             if !when.is_empty() {
@@ -354,7 +354,7 @@ fn problem(codes: &[Code]) -> Value {
 }
 
 /// A good answer, still without what it carries.
-fn good(status: u16, changes: bool) -> Value {
+fn good(status: u16, row: &Endpoint) -> Value {
     let description = match status {
         201 => "It is made.",
         202 => "Not yet: it waits.",
@@ -367,8 +367,15 @@ fn good(status: u16, changes: bool) -> Value {
         headers.insert(name.to_owned(), json!({ "$ref": format!("#/components/headers/{name}") }))
     };
     header("Coracle-Revision");
-    if changes {
+    if row.changes {
         header("Idempotency-Replayed");
+    }
+    let takes = |name| row.params.iter().any(|param| param.name == name);
+    if takes("hold") && takes("claim") {
+        header("Coracle-Claim");
+    }
+    if takes("wait") && (takes("hold") && takes("claim") || takes("visibility")) {
+        header("Coracle-Waited");
     }
     if status == 201 {
         header("Location");
@@ -384,6 +391,8 @@ fn headers() -> Value {
         "Coracle-Create-Revision": header("Revision of the change that made the key.", number()),
         "Coracle-Version": header("Changes of the key since it was made.", number()),
         "Coracle-Session": header("The session that the key lives with.", json!({ "type": "string", "pattern": schema::SESSION })),
+        "Coracle-Claim": header("The name under which the claim is written down.", json!({ "type": "string" })),
+        "Coracle-Waited": header("How long the request had waited: `valid_for` and visibility count from its sending plus this.", json!({ "type": "string" })),
         "ETag": header("Revision of the last change, quoted.", json!({ "type": "string" })),
         "Idempotency-Replayed": header("This is the answer of an earlier request with the same key.", json!({ "const": "true" })),
         "Location": header("Where it is now.", json!({ "type": "string" })),

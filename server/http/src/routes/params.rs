@@ -256,6 +256,12 @@ pub const CHANGE: &[Param] = &[
         .twin("Idempotency-Key", "4f2a"),
 ];
 
+pub const CLAIM_NAME: Param = Param::new("claim", Kind::Pattern("^[!-~]{1,255}$"))
+    .says("With `session`: a name for this one claim, such as a UUID, the same from its first request to its release.")
+    .twin("Coracle-Claim", "7c1e")
+    .with("session=7587d8aa00000001")
+    .example("7c1e");
+
 /// A claim that is held: whose, and which grant of it.
 pub const CLAIM: &[Param] = &[SESSION, Param::number("token", 1).says("Only the grant with this token.")];
 

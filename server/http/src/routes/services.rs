@@ -15,6 +15,8 @@ use crate::routes::params::{Kind, PREFIX, Param, READ, WAIT};
 use crate::services::{self, pick, read};
 
 const ID: Param = Param::name("id").says("The instance.").in_path();
+const OF_SESSION: Param =
+    Param::session("session").says("The session whose `claim` ends.").with("claim=7c1e");
 const GENERATION: Param =
     Param::number("generation", 1).says("Only the registration of this generation; 409 if it was replaced.");
 const STATUSES: &[&str] = &["starting", "passing", "warning", "critical", "draining", "maintenance"];
@@ -118,16 +120,16 @@ fn rows() -> Vec<Endpoint> {
         get("/v1/services/{name}/instances", read::instances).says("List the instances of a service in pages.")
             .pages().waits().watches::<Instance>().answers::<Page<Instance>>(200),
         post("/v1/services/{name}/instances", services::create).says("Register an instance under an id from the server.")
-            .takes(&[PERMANENT]).trio().json_required::<Registration>().sample(SAMPLE).changes()
+            .takes(&[PERMANENT]).trio().json_required::<Registration>().sample(SAMPLE).claims().changes()
             .answers::<Instance>(201).streams::<HoldFrame>("hold=true"),
         get("/v1/services/{name}/instances/{id}", read::instance).says("An instance.")
             .takes(&[ID]).waits().watches::<Instance>().answers::<Instance>(200).problems(&[InstanceNotFound]),
         put("/v1/services/{name}/instances/{id}", services::register).says("Register an instance, or replace what it said of itself.")
             .more("One that is there keeps what it lives with, unless one of `session`, `ttl`, `hold=true`, `permanent` is given; a new one is permanent without.")
-            .takes(&[ID, GENERATION, PERMANENT]).trio().json_required::<Registration>().sample(SAMPLE).changes()
+            .takes(&[ID, GENERATION, PERMANENT]).trio().json_required::<Registration>().sample(SAMPLE).claims().changes()
             .answers::<Instance>(200).answers::<Instance>(201).streams::<HoldFrame>("hold=true").problems(&[InstanceNotFound, InstanceReplaced]),
         delete("/v1/services/{name}/instances/{id}", services::deregister).says("Deregister an instance.")
-            .takes(&[ID, GENERATION]).changes().answers::<Deleted>(200).problems(&[InstanceNotFound, InstanceReplaced]),
+            .takes(&[ID, GENERATION, OF_SESSION]).claims().changes().answers::<Deleted>(200).problems(&[InstanceNotFound, InstanceReplaced]),
         post("/v1/services/{name}/instances/{id}/renew", services::renew).says("It lives; and perhaps how it does.")
             .more("Only what is new goes through the log.")
             .takes(&[ID, GENERATION]).takes(NEWS).changes().answers::<InstanceRenewed>(200)

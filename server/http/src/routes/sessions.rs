@@ -33,7 +33,7 @@ fn rows() -> Vec<Endpoint> {
         post("/v1/sessions", sessions::open).says("Open a session.")
             .more("With `hold=true` the answer is a stream, and the session lives as long as the connection.")
             .takes(&[TTL_HERE, NAME, HOLD, ON_DISCONNECT]).changes().json::<SessionCreate>()
-            .answers::<SessionCreated>(201).streams::<HoldFrame>("hold=true"),
+            .answers::<SessionCreated>(201).streams::<HoldFrame>("hold=true").problems(&[SessionExpired]),
         get("/v1/sessions/{id}", sessions::show).says("A session and all that hangs on it.")
             .takes(&[SESSION_ID]).waits().watches::<Session>().answers::<Session>(200).problems(&[SessionNotFound, SessionExpired]),
         delete("/v1/sessions/{id}", sessions::close).says("End a session and all that hangs on it.")

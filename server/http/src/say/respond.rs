@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_api::{self as api, OCTET_STREAM, TEXT};
@@ -20,6 +21,7 @@ pub const MEMBER: HeaderName = HeaderName::from_static("coracle-member");
 pub const LEADER: HeaderName = HeaderName::from_static("coracle-leader");
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("coracle-request-id");
 pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
+const WAITED: HeaderName = HeaderName::from_static("coracle-waited");
 const CREATE_REVISION: HeaderName = HeaderName::from_static("coracle-create-revision");
 const VERSION: HeaderName = HeaderName::from_static("coracle-version");
 const SESSION: HeaderName = HeaderName::from_static("coracle-session");
@@ -128,6 +130,24 @@ pub fn deleted(deleted: &Done<u64>) -> Response {
 pub fn replayed(mut response: Response, replayed: bool) -> Response {
     if replayed {
         response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
+    }
+    response
+}
+
+/// Say from when the times of an answer count, if the request has waited.
+pub fn waited(mut response: Response, waited: Duration) -> Response {
+    if !waited.is_zero()
+        && let Ok(value) = api::Span::from(waited).to_string().try_into()
+    {
+        response.headers_mut().insert(WAITED, value);
+    }
+    response
+}
+
+/// Say under which name the log knows a claim.
+pub fn named(mut response: Response, claim: Option<HeaderValue>) -> Response {
+    if let Some(claim) = claim {
+        response.headers_mut().insert(crate::ask::call::CLAIM, claim);
     }
     response
 }

@@ -153,7 +153,7 @@ fn found(delivery: &Delivery) -> Found {
 
 /// What was received, and what became of the receipts that came with the request.
 pub fn received(done: &Done<Handed>, acks: Vec<String>) -> api::TopicReceived {
-    let Handed { received, acks: settled, session } = &done.outcome;
+    let Handed { received, acks: settled, session, .. } = &done.outcome;
     api::TopicReceived {
         items: received.deliveries.iter().map(delivery).collect(),
         acks: receipts::results(acks, settled),

@@ -48,9 +48,11 @@ pub async fn receive(mut call: Call) -> Answer {
     }
     let soon = app::receive(&call.edge, caller, receive, wait.unwrap_or_default()).await?;
     Ok(respond::soon(soon, move |done: Done<Handed>| {
-        if raw {
-            return respond::replayed(body::bare_delivery(&done), done.replayed);
-        }
-        respond::done(&done, StatusCode::OK, &body::received(&done, acks))
+        let response = if raw {
+            respond::replayed(body::bare_delivery(&done), done.replayed)
+        } else {
+            respond::done(&done, StatusCode::OK, &body::received(&done, acks))
+        };
+        respond::waited(response, done.outcome.waited)
     }))
 }

@@ -22,13 +22,7 @@ async fn follow(running: &Running, snapshot: Snapshot, begin: Begin) -> (Revisio
 }
 
 fn anybody(app: &App) -> Caller {
-    Caller {
-        principal: Principal("anonymous".into()),
-        guards: Vec::new(),
-        idempotency: None,
-        received: Instant::now(),
-        deadline: app.deadline(),
-    }
+    Caller::new(Principal("test".into()), Instant::now(), app.deadline())
 }
 
 /// Answers the revision.

@@ -33,7 +33,7 @@ fn app(running: &Running) -> App {
 fn caller(app: &App, key: Option<&str>) -> Caller {
     let (principal, received) = (Principal("test".into()), Instant::now());
     let idempotency = key.map(|key| Idempotency { key: key.into(), fingerprint: 1 });
-    Caller { principal, guards: Vec::new(), idempotency, received, deadline: app.deadline() }
+    Caller { idempotency, ..Caller::new(principal, received, app.deadline()) }
 }
 
 fn private() -> OpenSession {
@@ -60,7 +60,7 @@ async fn waiting(app: &App, queue: &str, key: Option<&str>, acks: Vec<Receipt>) 
     let open = private();
     let (private, attach) = (Some((open.id, TTL)), Attach::Private(open));
     let patience = Patience { attach, private, wait: Some(TTL), keep: false };
-    let terms = Terms { max: 1, visibility: None, bound: true, at_most_once: false };
+    let terms = Terms { max: 1, visibility: None, bound: true, at_most_once: false, node: None };
     let soon = receive(app, caller(app, key), patience, queue.into(), terms, acks).await.unwrap();
     let count = |done: Done<Received>| done.outcome.delivered.messages.len();
     match soon.map(count) {

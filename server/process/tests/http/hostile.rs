@@ -150,8 +150,10 @@ async fn wrong_parameters(
             let others = given.split('&').chain([needs, with]);
             let mut pairs: Vec<&str> =
                 others.filter(|pair| !pair.is_empty() && pair.split('=').next() != Some(name)).collect();
+            // `session` takes the place of `ttl`.
+            pairs.retain(|pair| !(with.starts_with("session=") && pair.starts_with("ttl=")));
             pairs.sort_unstable();
-            pairs.dedup();
+            pairs.dedup_by_key(|pair| pair.split('=').next());
             let wrong_pair = format!("{name}={raw}");
             pairs.push(&wrong_pair);
             let request = Example { target: format!("{head}?{}", pairs.join("&")), ..asked.clone() };

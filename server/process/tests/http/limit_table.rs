@@ -87,7 +87,18 @@ const ROWS: &[(&str, Shown)] = &[
     ("session_ttl_min", Least(|n| post("/v1/sessions", format!(r#"{{"ttl":"{n}ms"}}"#)), "invalid_argument")),
     ("session_ttl_default", Story(|_, client, ttl| Box::pin(a_session(client, ttl)))),
     ("session_ttl_max", Most(|n| post("/v1/sessions", format!(r#"{{"ttl":"{n}ms"}}"#)), "invalid_argument")),
-    ("holds_per_session_max", Story(|_, client, most| Box::pin(holds(client, most)))),
+    (
+        "holds_per_session_max",
+        Story(|_, client, most| {
+            Box::pin(of_one_session(client, most, "holds_per_session_max", "kv/hold/N?"))
+        }),
+    ),
+    (
+        "claims_per_hold_max",
+        Story(|_, client, most| {
+            Box::pin(of_one_session(client, most, "claims_per_hold_max", "groups/one/members/a?claim=N&"))
+        }),
+    ),
     (
         "waiters_per_object_max",
         Elsewhere(
@@ -352,15 +363,15 @@ async fn a_session(client: &mut Client, ttl: u64) {
     assert_eq!(number("ttl", &session["ttl"]), ttl);
 }
 
-async fn holds(client: &mut Client, most: u64) {
+async fn of_one_session(client: &mut Client, most: u64, name: &str, path: &str) {
     let session = client.post("/v1/sessions", br#"{"ttl":"1h"}"#).await.json();
     let id = session["id"].as_str().unwrap();
-    let hold = |i: u64| put(format!("/v1/kv/hold/{i}?session={id}"), "x");
+    let hold = |i: u64| put(format!("/v1/{}session={id}", path.replace('N', &i.to_string())), "x");
     let taken = all(client, (0..most).map(hold)).await;
-    assert!(taken.iter().all(|answer| answer.status == 201));
+    assert!(taken.iter().all(|answer| answer.status < 300));
     let more = sent(client, &hold(most)).await;
     assert_eq!((more.status, more.code().as_str()), (413, "too_large"), "{}", more.text());
-    names_the_limit(&more, "holds_per_session_max");
+    names_the_limit(&more, name);
 }
 
 async fn waits(running: &Running, client: &mut Client, most: u64) {

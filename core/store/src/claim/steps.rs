@@ -1,0 +1,188 @@
+//! ⑤ The steps of a claim, and its end with its stake.
+
+#![allow(clippy::similar_names, reason = "a stake in the state: both are words of the glossary")]
+
+use super::{Asker, ClaimId, Claiming, Stake, Step};
+use crate::command::{Action, Idempotency, Operation, Principal};
+use crate::ids::Family;
+use crate::limits::CLAIMS;
+use crate::program::Program;
+use crate::reply::{Outcome, Refusal, Reply};
+use crate::store::{State, Store};
+use crate::txn::View;
+
+/// So many requests of one claim are told apart. Older ones count as answered.
+const REQUESTS: usize = 32;
+
+type Answer = Result<Outcome, Refusal>;
+
+/// Take one step. `run` does an operation whole or not at all.
+pub(crate) fn take_step(
+    state: &mut State,
+    program: &dyn Program,
+    claiming: Claiming,
+    run: impl FnOnce(&mut State, Operation) -> Answer,
+) -> Answer {
+    let Claiming { step, asker, stakes, operation } = claiming;
+    let does_something = operation.is_some();
+    let run = |state: &mut State| operation.map_or(Ok(Outcome::None), |operation| run(state, operation));
+    let goes = |other: &Asker| match step {
+        Step::Release => other.claim == asker.claim,
+        Step::Ask | Step::Withdraw | Step::Abandon => *other == asker,
+    };
+    let all = |test: &dyn Fn(&[Asker]) -> bool| stakes.iter().all(|stake| test(state.claims.askers(stake)));
+    let is_last = match step {
+        Step::Ask => return ask(state, program, asker, stakes, does_something, run),
+        Step::Withdraw => {
+            all(&|askers| askers.last() == Some(&asker) && askers.iter().all(|it| it.claim == asker.claim))
+        }
+        Step::Abandon | Step::Release => all(&|askers| !askers.is_empty() && askers.iter().all(goes)),
+    };
+    // The askers stay as long as the stake does: a withdrawal that comes after the grant leaves both.
+    if is_last && does_something {
+        return run(state);
+    }
+    let was_there = all(&|askers| askers.iter().any(goes));
+    for stake in stakes {
+        if step == Step::Release {
+            end(state, &stake, asker.claim);
+        }
+        state.claims.change(&stake, |askers| askers.retain(|other| !goes(other)));
+    }
+    if step == Step::Release && !was_there { Err(Refusal::ClaimEnded) } else { Ok(Outcome::None) }
+}
+
+fn ask(
+    state: &mut State,
+    program: &dyn Program,
+    asker: Asker,
+    stakes: Vec<Stake>,
+    does_something: bool,
+    run: impl FnOnce(&mut State) -> Answer,
+) -> Answer {
+    let mut were_there = true;
+    for stake in &stakes {
+        if stake.is_there(View::of(state), program) {
+            check_room(state.claims.askers(stake), asker.claim)?;
+        } else {
+            // Keys that are over may lie there for a moment longer, and their askers with them.
+            end_stake(state, stake, None);
+            were_there = false;
+        }
+        if has_ended(state, stake, asker.claim) {
+            return Err(Refusal::ClaimEnded);
+        }
+    }
+    if !were_there && !does_something {
+        return Err(Refusal::ClaimEnded);
+    }
+    let outcome = run(state)?;
+    for stake in stakes {
+        if !stake.is_there(View::of(state), program) {
+            // Over as soon as it was made: the last to come to a cyclic barrier.
+            end(state, &stake, asker.claim);
+            continue;
+        }
+        let is_older = were_there && stake.key.family() != Family::SESSION;
+        state.claims.change(&stake, |askers| {
+            if is_older && askers.is_empty() {
+                // A transaction or a transfer made it, for somebody who is not written down.
+                askers.push(Asker { claim: ClaimId::UNNAMED, request: None });
+            }
+            join(askers, asker);
+        });
+    }
+    Ok(outcome)
+}
+
+fn check_room(askers: &[Asker], claim: ClaimId) -> Result<(), Refusal> {
+    if askers.len() < CLAIMS || askers.iter().any(|other| other.claim == claim) {
+        return Ok(());
+    }
+    Err(Refusal::OutOfBounds("claims_per_hold".into(), CLAIMS as u64, askers.len() as u64 + 1))
+}
+
+/// Behind all others.
+fn join(askers: &mut Vec<Asker>, asker: Asker) {
+    askers.retain(|other| *other != asker);
+    if askers.iter().filter(|other| other.claim == asker.claim).count() >= REQUESTS {
+        askers.retain(|other| other.claim != asker.claim);
+        askers.extend(asker.request.map(|_| Asker { request: None, ..asker }));
+    }
+    askers.push(asker);
+}
+
+/// End the claims on all stakes whose last key the newest revision took. `spared` may be made again: it was the server
+/// that took it back.
+pub(crate) fn end_stakes(state: &mut State, program: &dyn Program, spared: Option<ClaimId>) {
+    if state.claims.is_empty() {
+        return;
+    }
+    let Some(change) = state.history.change(state.revision).cloned() else { return };
+    for event in change.events.iter().filter(|event| event.key.family() != Family::KV) {
+        let Some(previous) = &event.previous else { continue };
+        if event.record.as_ref().is_none_or(|record| record.session != previous.session)
+            && let Some(stake) = state.claims.stake_of(previous.session, &event.key)
+            && !stake.is_there(View::of(state), program)
+        {
+            end_stake(state, &stake, spared);
+        }
+    }
+}
+
+fn end_stake(state: &mut State, stake: &Stake, spared: Option<ClaimId>) {
+    for asker in state.claims.remove(stake) {
+        if Some(asker.claim) != spared {
+            end(state, stake, asker.claim);
+        }
+    }
+}
+
+/// Remember that a name is over. Of a session that has ended nothing can be claimed anyway.
+fn end(state: &mut State, stake: &Stake, claim: ClaimId) {
+    if let Some((principal, name)) = remembered_as(stake, claim)
+        && stake.session.is_none_or(|session| state.sessions.get(session).is_some())
+        && state.replies.answer(&principal, &name, &Action::Noop).is_none()
+    {
+        state.replies.remember(state.level, state.now, &principal, &name, &Reply::default());
+    }
+}
+
+fn has_ended(state: &State, stake: &Stake, claim: ClaimId) -> bool {
+    remembered_as(stake, claim)
+        .is_some_and(|(principal, name)| state.replies.answer(&principal, &name, &Action::Noop).is_some())
+}
+
+/// The end of a named claim lies among the replies, under the empty principal, which no caller is.
+fn remembered_as(stake: &Stake, claim: ClaimId) -> Option<(Principal, Idempotency)> {
+    (claim != ClaimId::UNNAMED).then(|| {
+        let name = xxhash_rust::xxh3::xxh3_128_with_seed(&stake.row_key(), claim.0);
+        (Principal("".into()), Idempotency { key: format!("{name:x}").into(), fingerprint: 0 })
+    })
+}
+
+impl Stake {
+    fn is_there(&self, view: View<'_>, program: &dyn Program) -> bool {
+        let counts = |key| !program.is_over(view, key);
+        match self.session {
+            Some(session) if self.is_prefix => view.attached_under(session, self.key.as_bytes()).any(counts),
+            session => {
+                view.get(&self.key).is_some_and(|record| record.session == session) && counts(&self.key)
+            }
+        }
+    }
+}
+
+impl Store {
+    /// Whether the session has this of the object.
+    #[must_use]
+    pub fn has_stake(&self, stake: &Stake) -> bool {
+        stake.is_there(self.view(), &*self.program)
+    }
+
+    /// Who has asked for a stake and not given up, the latest last.
+    #[must_use]
+    pub fn askers(&self, stake: &Stake) -> &[Asker] {
+        self.state.claims.askers(stake)
+    }
+}

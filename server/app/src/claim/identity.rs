@@ -1,0 +1,134 @@
+//! ② The identity of a claim and of each of its requests, as [`coracle_store::claim`] writes them down: what is taken and
+//! given back in one entry. What may have to wait is a [`super::Claim`].
+
+use std::time::Duration;
+
+use coracle_api::Code;
+use coracle_recipes::{self as recipes, Verb};
+use coracle_store::{
+    Action, Asker, ClaimId, Claiming, Level, Operation, Outcome, Refusal, Reply, SessionId, Stake, Step,
+    Store,
+};
+
+use crate::refusal::session_expired;
+use crate::withdrawal::{Undo, Withdrawal};
+use crate::{App, Caller, Done, Fault};
+
+/// Who sends an idempotency key means to ask again when its connection breaks: so long its claim waits for that.
+const RETRY_GRACE: Duration = Duration::from_secs(2);
+
+/// What a session has by a claim, each with the operation that gives it back.
+pub type Stakes = Vec<(Stake, recipes::Operation)>;
+
+/// A call speaks of a claim that is over.
+#[must_use]
+pub fn ended() -> Fault {
+    Fault::new(
+        Code::ClaimEnded,
+        "it was released, taken away or given up; a new claim needs a new name and key",
+    )
+}
+
+impl App {
+    /// Whether the log tells the claims of one session apart, as far as this node knows. It does once all members can.
+    #[must_use]
+    pub fn knows_claims(&self) -> bool {
+        self.node.read(Store::level) >= Level::THREE
+    }
+
+    /// A new request of the caller's claim; `None` while the log knows only sessions.
+    pub(crate) async fn asker(&self, caller: &Caller) -> Result<Option<Asker>, Fault> {
+        if !self.knows_claims() {
+            Box::pin(self.barrier(caller.deadline)).await?;
+            if !self.knows_claims() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Asker { claim: caller.claim, request: Some(rand::random()) }))
+    }
+
+    /// Put an operation into the log: as a step of a claim, if there is an asker.
+    pub(crate) async fn step(
+        &self,
+        caller: Caller,
+        (step, asker): (Step, Option<Asker>),
+        stakes: Vec<Stake>,
+        operation: Operation,
+    ) -> Result<Reply, Fault> {
+        let action = match asker {
+            Some(asker) => {
+                Action::Claim(Box::new(Claiming { step, asker, stakes, operation: Some(operation) }))
+            }
+            None => Action::One(operation),
+        };
+        Ok(self.propose(caller, action).await?)
+    }
+
+    /// Be among the askers of what an earlier entry has made; false if that, or the claim, is over.
+    pub(crate) async fn join(
+        &self,
+        caller: &Caller,
+        asker: Asker,
+        stakes: Vec<Stake>,
+    ) -> Result<bool, Fault> {
+        let claiming = Claiming { step: Step::Ask, asker, stakes, operation: None };
+        let reply = self.propose(caller.unconditional(), Action::Claim(Box::new(claiming))).await?;
+        if reply.result == Err(Refusal::ClaimEnded) { Ok(false) } else { Done::of(reply).map(|_| true) }
+    }
+
+    /// What takes one request back if its caller goes away unanswered.
+    pub(crate) fn abandonment(&self, caller: &Caller, asker: Asker, stakes: Stakes) -> Withdrawal {
+        let grace = if caller.idempotency.is_some() { RETRY_GRACE } else { Duration::ZERO };
+        Withdrawal::new(self, caller.unconditional(), Some(Undo::Abandon(asker, stakes))).after(grace)
+    }
+
+    /// Take what has no line, such as a membership: `stake` if it is for a session that the caller has named.
+    pub(crate) async fn take<V: Verb>(
+        &self,
+        caller: Caller,
+        stake: Option<(Stake, V)>,
+        operation: V,
+    ) -> Result<Done<V::Outcome>, Fault> {
+        let Some((stake, release)) = stake else { return self.run(caller, operation).await };
+        let Some(asker) = self.asker(&caller).await? else { return self.run(caller, operation).await };
+        let mut withdrawal = self.abandonment(&caller, asker, vec![(stake.clone(), release.into())]);
+        let operation = operation.into().encode();
+        let reply = self.step(caller, (Step::Ask, Some(asker)), vec![stake.clone()], operation).await?;
+        let is_over = reply.replayed
+            && reply.result.is_ok()
+            && !self.join(&withdrawal.caller, asker, vec![stake]).await.map_err(Fault::after_entry)?;
+        withdrawal.settle();
+        if is_over { Err(ended()) } else { Done::of(reply)?.recipe::<V>() }
+    }
+
+    /// Before a repeated answer says that a session has something: see that it still does.
+    pub(crate) async fn still_has(&self, session: SessionId, stake: &Stake) -> Result<(), Fault> {
+        self.barrier(self.deadline()).await.map_err(Fault::after_entry)?;
+        if self.node.read(|store| store.has_stake(stake)) { Ok(()) } else { Err(self.over(session)) }
+    }
+
+    /// What was granted to a session is over: with it, or alone.
+    pub(crate) fn over(&self, session: SessionId) -> Fault {
+        let has_ended =
+            session != super::NO_SESSION && self.node.read(|store| store.session(session).is_none());
+        if has_ended { session_expired(session) } else { ended() }.at_revision(self.revision())
+    }
+
+    /// Give a stake back. Who names its claim ends only that one: `None` if the session keeps the stake by another.
+    pub(crate) async fn release<V: Verb>(
+        &self,
+        caller: Caller,
+        stake: Stake,
+        operation: V,
+    ) -> Result<Done<Option<V::Outcome>>, Fault> {
+        let asker = if caller.claim == ClaimId::UNNAMED { None } else { self.asker(&caller).await? };
+        let done = Done::of(
+            self.step(caller, (Step::Release, asker), vec![stake], operation.into().encode()).await?,
+        )?;
+        if matches!(done.outcome, Outcome::None) {
+            Ok(done.map(|_| None))
+        } else {
+            Ok(done.recipe::<V>()?.map(Some))
+        }
+    }
+}

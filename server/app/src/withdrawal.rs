@@ -1,0 +1,126 @@
+//! ② What takes an entry back if its caller goes away before it is answered.
+
+use std::time::{Duration, Instant};
+
+use coracle_recipes as recipes;
+use coracle_store::{Action, Asker, Claiming, Operation, SessionId, Stake, Step};
+
+use crate::{App, Caller};
+
+/// How long a node that reaches no leader goes on trying.
+const TRIES_FOR: Duration = Duration::from_mins(10);
+
+/// Takes something back when it is dropped, unless it was settled.
+pub struct Withdrawal {
+    app: App,
+    undo: Option<Undo>,
+    /// How long a retry has to take over before that.
+    grace: Duration,
+    /// The caller has been told how it stands.
+    told: bool,
+    /// In whose name, and under which key.
+    pub(crate) caller: Caller,
+}
+
+/// What takes something back. Encoded when it is needed, which is hardly ever.
+pub enum Undo {
+    Close(SessionId),
+    Program(Box<recipes::Operation>),
+    /// A request wants these stakes no more; each with what gives it back, if no other request has asked for it.
+    Abandon(Asker, Vec<(Stake, recipes::Operation)>),
+    /// A stream keeps its session no more. With `closes` the session ends, if no other stream keeps it.
+    LetGo {
+        step: Step,
+        asker: Asker,
+        session: SessionId,
+        closes: bool,
+    },
+}
+
+impl Undo {
+    fn actions(self) -> Vec<Action> {
+        let claim = |step, asker, stake, operation| {
+            Action::Claim(Box::new(Claiming { step, asker, stakes: vec![stake], operation }))
+        };
+        match self {
+            Self::Close(session) => vec![Action::One(Operation::CloseSession(session))],
+            Self::Program(operation) => vec![Action::One(operation.encode())],
+            Self::Abandon(asker, stakes) => stakes
+                .into_iter()
+                .map(|(stake, release)| claim(Step::Abandon, asker, stake, Some(release.encode())))
+                .collect(),
+            Self::LetGo { step, asker, session, closes } => {
+                vec![claim(
+                    step,
+                    asker,
+                    Stake::session(session),
+                    closes.then_some(Operation::CloseSession(session)),
+                )]
+            }
+        }
+    }
+}
+
+impl Withdrawal {
+    /// Without `undo`, what was asked for stays whatever becomes of this call.
+    #[must_use]
+    pub fn new(app: &App, caller: Caller, undo: Option<Undo>) -> Self {
+        Self { app: app.clone(), undo, grace: Duration::ZERO, told: false, caller }
+    }
+
+    /// Take it back only after a while.
+    #[must_use]
+    pub fn after(mut self, grace: Duration) -> Self {
+        self.grace = grace;
+        self
+    }
+
+    /// The caller is answered: what it asked for is its own business now.
+    pub fn settle(&mut self) {
+        (self.undo, self.told) = (None, true);
+    }
+
+    /// From now on this takes it back, or nothing.
+    pub fn arm(&mut self, undo: Option<Undo>) {
+        self.undo = undo;
+    }
+
+    /// The caller has not been told how it stands, and nothing will take it back.
+    #[must_use]
+    pub fn stands(&self) -> bool {
+        self.undo.is_none() && !self.told
+    }
+
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.told
+    }
+}
+
+impl Drop for Withdrawal {
+    fn drop(&mut self) {
+        if let Some(undo) = self.undo.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(take_back(self.app.clone(), self.caller.clone(), undo, self.grace));
+        }
+    }
+}
+
+/// All of it is idempotent: once more after a lost answer does no harm.
+async fn take_back(app: App, caller: Caller, undo: Undo, grace: Duration) {
+    let begun = Instant::now();
+    if !grace.is_zero() {
+        let _ = tokio::time::timeout(grace, app.drained()).await;
+    }
+    for action in undo.actions() {
+        while app.propose(caller.clone().until(app.deadline()), action.clone()).await.is_err() {
+            if begun.elapsed() > TRIES_FOR {
+                return tracing::warn!(
+                    "a claim of a caller that went away could not be withdrawn; it ends with its session"
+                );
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+}

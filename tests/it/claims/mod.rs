@@ -1,0 +1,64 @@
+//! One claim has one identity: callers over plain HTTP that give up, repeat elsewhere and reconnect, at real nodes.
+
+mod lines;
+mod receives;
+mod repeated;
+
+use anyhow::ensure;
+use coracle_tests::http::{Http, Reply};
+use coracle_tests::node::Node;
+use coracle_tests::wait::{self, PATIENCE};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
+
+/// A session that outlives the test.
+async fn open(http: &Http) -> String {
+    http.post("/v1/sessions?ttl=10m", "").expect(201).await.member("id")
+}
+
+/// A request whose caller goes away when this is dropped.
+async fn begin(node: &Node, path: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(node.address()).await.expect("a connection");
+    let request = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.expect("a request");
+    stream
+}
+
+/// A request whose caller stays.
+fn stay(node: &Node, path: &str) -> JoinHandle<Reply> {
+    let call = node.http().post(path, "").patience(PATIENCE);
+    tokio::spawn(async move { call.send().await.expect("an answer") })
+}
+
+/// Wait until so many requests wait at a node.
+async fn waiting(node: &Node, count: usize) {
+    wait::until("so many requests wait", PATIENCE, || async {
+        let metrics = node.http().get("/metrics").send().await?.text();
+        let line = metrics.lines().find(|line| line.starts_with("coracle_parked_requests "));
+        ensure!(line == Some(&format!("coracle_parked_requests {count}")), "{line:?}");
+        Ok(())
+    })
+    .await;
+}
+
+/// Wait until a node has taken back all that it is going to for the callers that have gone: one more goes, with the longest
+/// grace there is.
+async fn taken_back(node: &Node) {
+    let (http, session) = (node.http(), open(node.http()).await);
+    let lock = format!("/v1/locks/{session}");
+    let in_line = async |count: u64| {
+        wait::until("the line is so long", PATIENCE, || async {
+            let shown = http.get(&lock).send().await?;
+            ensure!(shown.json()["waiting"] == count, "{shown:?}");
+            Ok(())
+        })
+        .await;
+    };
+    http.post(&format!("{lock}/acquire?ttl=10m"), "").expect(200).await;
+    let last =
+        begin(node, &format!("{lock}/acquire?session={session}&wait=5m&idempotency_key={session}")).await;
+    in_line(1).await;
+    drop(last);
+    in_line(0).await;
+}
