@@ -47,10 +47,10 @@ async fn waiting(node: &Node, count: usize) {
 async fn taken_back(node: &Node) {
     let (http, session) = (node.http(), open(node.http()).await);
     let lock = format!("/v1/locks/{session}");
-    let in_line = async |count: u64| {
+    let in_line = async |count: usize| {
         wait::until("the line is so long", PATIENCE, || async {
             let shown = http.get(&lock).send().await?;
-            ensure!(shown.json()["waiting"] == count, "{shown:?}");
+            ensure!(shown.json()["waiters"].as_array().map_or(0, Vec::len) == count, "{shown:?}");
             Ok(())
         })
         .await;
