@@ -33,6 +33,7 @@ mod queues;
 mod queues_crash;
 mod replaced;
 mod resume;
+mod rust_client;
 mod scale;
 mod services;
 mod sessions;

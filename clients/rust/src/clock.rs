@@ -93,8 +93,11 @@ mod tests {
             tokio::task::yield_now().await;
             SLEPT.set(slept);
         };
-        let waiting = tokio::time::timeout(Duration::from_secs(30), waited_for);
-        tokio::join!(waiting, sleep).0.expect("it does not wait for the timers")
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(Duration::from_secs(30)) => panic!("it waits for the timers"),
+            (done, ()) = futures::future::join(waited_for, sleep) => done,
+        }
     }
 
     #[tokio::test]

@@ -71,17 +71,37 @@ impl Reply {
 
 pub struct Fake {
     pub url: String,
+    port: std::net::TcpListener,
     seen: Arc<Mutex<Vec<Request>>>,
 }
 
 impl Drop for Fake {
     /// Whatever the script answers, a server of ours would have to take what was asked.
     fn drop(&mut self) {
+        turn_away(self.port.try_clone().unwrap());
         if !std::thread::panicking() {
             let faults: Vec<String> =
                 self.seen().iter().filter_map(|r| fault(&r.method, &r.target)).collect();
             assert_eq!(faults, Vec::<String>::new());
         }
+    }
+}
+
+/// Say no to what the client still gives back when the test's runtime ends. It would wait for an answer otherwise, or find
+/// the server of another test at this port.
+fn turn_away(port: std::net::TcpListener) {
+    let script: Script = Arc::new(Mutex::new(|_: &Request| Reply::json(404, "")));
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let serving =
+        async { tokio::time::timeout(Duration::from_secs(2), accept(port, script, Arc::default())).await };
+    std::thread::spawn(move || runtime().block_on(serving));
+}
+
+async fn accept(port: std::net::TcpListener, script: Script, seen: Arc<Mutex<Vec<Request>>>) {
+    let listener = TcpListener::from_std(port).unwrap();
+    loop {
+        let (stream, _) = listener.accept().await.unwrap();
+        tokio::spawn(serve(stream, Arc::clone(&script), Arc::clone(&seen)));
     }
 }
 
@@ -94,14 +114,9 @@ impl Fake {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let seen = Arc::new(Mutex::new(Vec::new()));
         let script: Script = Arc::new(Mutex::new(script));
-        let log = Arc::clone(&seen);
-        tokio::spawn(async move {
-            loop {
-                let (stream, _) = listener.accept().await.unwrap();
-                tokio::spawn(serve(stream, Arc::clone(&script), Arc::clone(&log)));
-            }
-        });
-        Self { url, seen }
+        let port = listener.into_std().unwrap();
+        tokio::spawn(accept(port.try_clone().unwrap(), script, Arc::clone(&seen)));
+        Self { url, port, seen }
     }
 
     /// Every request so far.
