@@ -64,7 +64,7 @@ use keys::{Keys, Part};
 pub use keys::{MessageId, Ticket};
 pub use look::{
     Consumer, Found, Item, OneConsumer, Standing, State, Statistics, Turn, ahead, consumer, consumers, find,
-    flights, is_current, moved, of_messages, said, watched_consumer,
+    flights, is_current, moved, of_messages, receipts, said, watched_consumer,
 };
 pub use operation::{
     Backoff, Config, Header, Kind, Message, Nack, Operation, Overflow, Receipt, Receipts, Receive, Send,

@@ -43,7 +43,9 @@ use coracle_store::{
 };
 
 use crate::{Described, bounded, names};
-pub use delivery::{Dead, Delivery, Nack, RECEIPTS, RECEIVE, Receipt, Receive, Received, Settle, is_current};
+pub use delivery::{
+    Dead, Delivery, Nack, RECEIPTS, RECEIVE, Receipt, Receive, Received, Settle, is_current, receipts,
+};
 pub use lag::{LAG, Lag, Lags, Slice};
 use log::Topic;
 pub use log::{Log, MESSAGE_OVERHEAD, Position};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::checkpoint::{Delta, Row, Unsaved};
 use crate::claim::Claims;
-use crate::command::Settings;
+use crate::command::{Action, Idempotency, Principal, Settings};
 use crate::hash;
 use crate::history::History;
 use crate::idempotency::Replies;
@@ -251,6 +251,11 @@ impl Store {
         let gone = move |key: &Key| self.get(key).is_none_or(|record| record.session != Some(id));
         let left = self.state.history.left(id, &[], after);
         left.map(|(change, event)| (change.revision, event)).filter(move |(_, event)| gone(&event.key))
+    }
+    /// Whether a command with this key would do nothing, because the key has been used.
+    #[must_use]
+    pub fn remembers(&self, principal: &Principal, key: &Idempotency) -> bool {
+        self.state.replies.answer(principal, key, &Action::Noop).is_some()
     }
     /// What changed since the last call, for the checkpoint. The first call on a new store gives everything.
     pub fn take_delta(&mut self) -> Delta {

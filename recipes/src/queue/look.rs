@@ -257,6 +257,16 @@ pub fn is_current(view: View<'_>, queue: &str, receipt: super::Receipt) -> bool 
     flight.is_some_and(|record| decoded::<Flight>(&record.value).delivery == receipt.delivery)
 }
 
+/// The receipts of what a session has in flight in a queue.
+#[must_use]
+pub fn receipts(view: View<'_>, queue: &str, session: SessionId) -> Vec<super::Receipt> {
+    let receipt = |key: Key| {
+        let flight: Flight = decoded(&view.get(&key)?.value);
+        Some(super::Receipt { id: flight.place.id, delivery: flight.delivery })
+    };
+    flights(view, queue, session).into_iter().filter_map(receipt).collect()
+}
+
 /// The keys of what a session has in flight in a queue: one that changes is settled.
 #[must_use]
 pub fn flights(view: View<'_>, queue: &str, session: SessionId) -> Vec<Key> {

@@ -195,6 +195,16 @@ pub fn is_current(view: View<'_>, name: &Name, receipt: Receipt) -> bool {
     subscriber.load(view).is_some() && current(view, &subscriber, receipt).is_some()
 }
 
+/// The receipts of what a session has in flight of a subscription.
+#[must_use]
+pub fn receipts(view: View<'_>, name: &Name, session: SessionId) -> Vec<Receipt> {
+    let receipt = |key: Key| {
+        let delivery: InFlight = decoded(&view.get(&key)?.value);
+        Some(Receipt { place: Position::of(&key), delivered: delivery.delivered })
+    };
+    super::flights(view, name, session).into_iter().filter_map(receipt).collect()
+}
+
 /// The delivery that a receipt is of, if it is still the current one.
 fn current(
     view: View<'_>,

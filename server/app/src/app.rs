@@ -40,6 +40,8 @@ pub struct Shared {
     pub streams: Bound,
     /// Changes of members that were refused.
     pub refusals: Reminder,
+    /// Has a receiver for each withdrawal that is under way.
+    pub(crate) withdrawals: watch::Sender<()>,
     draining: AtomicBool,
     drain: watch::Sender<bool>,
 }
@@ -64,6 +66,7 @@ impl App {
             waiters: Bound::new(config.max_waiters),
             streams: Bound::new(config.max_streams),
             refusals: Reminder::default(),
+            withdrawals: watch::Sender::new(()),
             draining: AtomicBool::new(false),
             drain: watch::Sender::new(false),
             config,

@@ -57,6 +57,12 @@ impl Caller {
         part
     }
 
+    /// The part of a call that takes it back. Its key, once used, tells a retry so.
+    #[must_use]
+    pub fn taking_back(&self) -> Self {
+        Self { guards: Vec::new(), ..self.part(u64::MAX) }
+    }
+
     /// The same caller, owed an answer by another moment.
     #[must_use]
     pub fn until(self, deadline: Instant) -> Self {

@@ -76,9 +76,9 @@ pub async fn resign(
     held: Held,
     again: bool,
 ) -> Result<Done<Option<Leader>>, Fault> {
-    let stake = election::stake(&held.election, held.session);
+    let (stake, name) = (election::stake(&held.election, held.session), held.election.clone());
     app.release(caller, stake, Operation::Resign(held, again)).await?.and_then(|outcome| match outcome {
-        None => Ok(None),
+        None => Ok(app.node.read(|store| election::leader(store.view(), &name))),
         Some(Outcome::Resigned(leader)) => Ok(leader),
         other => Err(Fault::odd(&other)),
     })

@@ -11,9 +11,6 @@ use coracle_store::{Action, Outcome};
 use crate::withdrawal::{Undo, Withdrawal};
 use crate::{App, Caller, Done, Fault};
 
-/// The part of a call that gives back what the call was handed.
-const BACK: u64 = u64::MAX;
-
 /// What gives back what an entry has handed out, if there is anything.
 pub type GiveBack = Box<dyn FnOnce(&recipes::Outcome) -> Option<Undo> + Send>;
 
@@ -41,7 +38,7 @@ impl App {
         let (app, operation) = (self.clone(), operation.encode());
         // A task of its own outlives a caller that goes away; its answer is dropped then, and takes itself back.
         let task = tokio::spawn(async move {
-            let back = Caller { guards: Vec::new(), ..caller.part(BACK) };
+            let back = caller.taking_back();
             let done = app.write(caller, operation).await?.any_recipe()?;
             // Whether the first request was answered only that one knows.
             let undo = if done.replayed { None } else { give_back(&done.outcome) };

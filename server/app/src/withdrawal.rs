@@ -85,10 +85,17 @@ impl Withdrawal {
         self.undo = undo;
     }
 
-    /// The caller has not been told how it stands, and nothing will take it back.
+    /// The caller has not been told how it stands, and a retry will find it as it is.
     #[must_use]
     pub fn stands(&self) -> bool {
-        self.undo.is_none() && !self.told
+        let is_sent_elsewhere = !self.grace.is_zero() && self.app.is_draining();
+        (self.undo.is_none() || is_sent_elsewhere) && !self.told
+    }
+
+    /// Whether it would close a session.
+    #[must_use]
+    pub fn closes(&self) -> bool {
+        matches!(self.undo, Some(Undo::Close(_)))
     }
 
     #[must_use]
@@ -97,12 +104,24 @@ impl Withdrawal {
     }
 }
 
+impl App {
+    /// Until all is taken back that callers have left here. A node that stops waits for that.
+    pub async fn withdrawn(&self) {
+        self.withdrawals.closed().await;
+    }
+}
+
 impl Drop for Withdrawal {
     fn drop(&mut self) {
         if let Some(undo) = self.undo.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(take_back(self.app.clone(), self.caller.clone(), undo, self.grace));
+            let under_way = self.app.withdrawals.subscribe();
+            let taken_back = take_back(self.app.clone(), self.caller.clone(), undo, self.grace);
+            runtime.spawn(async move {
+                taken_back.await;
+                drop(under_way);
+            });
         }
     }
 }
@@ -111,9 +130,12 @@ impl Drop for Withdrawal {
 async fn take_back(app: App, caller: Caller, undo: Undo, grace: Duration) {
     let begun = Instant::now();
     if !grace.is_zero() {
-        let _ = tokio::time::timeout(grace, app.drained()).await;
+        tokio::time::sleep(grace).await;
     }
-    for action in undo.actions() {
+    // Several requests of one call are each abandoned, so their key only leaves word that one was.
+    let word = (matches!(undo, Undo::Abandon(..)) && caller.idempotency.is_some()).then_some(Action::Noop);
+    for action in word.into_iter().chain(undo.actions()) {
+        let caller = if matches!(action, Action::Claim(_)) { caller.unconditional() } else { caller.clone() };
         while app.propose(caller.clone().until(app.deadline()), action.clone()).await.is_err() {
             if begun.elapsed() > TRIES_FOR {
                 return tracing::warn!(

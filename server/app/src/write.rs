@@ -101,6 +101,12 @@ impl App {
         self.write(caller, operation.into().encode()).await?.recipe::<V>()
     }
 
+    /// Whether the caller's key has been used, as far as this node knows.
+    pub(crate) fn remembers(&self, caller: &Caller) -> bool {
+        let key = caller.idempotency.as_ref();
+        key.is_some_and(|key| self.node.read(|store| store.remembers(&caller.principal, key)))
+    }
+
     /// Wait until this node has a revision that it was told of.
     ///
     /// # Errors

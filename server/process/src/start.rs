@@ -26,6 +26,8 @@ use crate::join;
 const NODE: Duration = Duration::from_secs(1);
 /// An heir that does not lead by then is being stopped, too.
 const HAND_OVER: Duration = Duration::from_secs(2);
+/// For taking back what callers have left, after their retries have had their time.
+const WITHDRAWALS: Duration = Duration::from_secs(3);
 const PROCESS: Duration = Duration::from_millis(600);
 
 /// What peers say to a node that was taken out.
@@ -185,6 +187,7 @@ impl Server {
         hand_over(&self.node, HAND_OVER.min(grace / 2)).await;
         let requests = end - (grace / 10).min(NODE);
         self.listening.close(requests.saturating_duration_since(Instant::now())).await;
+        let _ = timeout_at(requests.min(Instant::now() + WITHDRAWALS), self.edge.withdrawn()).await;
         match timeout_at(end, self.node.shutdown()).await {
             Ok(()) => tracing::info!("stopped"),
             Err(_) => {

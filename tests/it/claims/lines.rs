@@ -125,3 +125,19 @@ async fn an_entry_that_has_passed_learns_so_and_cannot_end_the_next() {
     call("leave?id=a&claim=old").refused(410, "claim_ended").await;
     call("enter?id=b").expect(200).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_stops_leaves_a_retry_its_time_and_no_ghost() {
+    let mut cluster = Cluster::start(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let http = cluster.nodes[leader].http().clone();
+    let session = open(&http).await;
+    http.post("/v1/locks/x/acquire?ttl=10m", "").expect(200).await;
+    let path = format!("/v1/locks/x/acquire?session={session}&wait=50s&idempotency_key=k");
+    let first = stay(&cluster.nodes[follower], &path);
+    waiting(&cluster.nodes[follower], 1).await;
+    cluster.nodes[follower].terminate().await;
+    assert_eq!(first.await.unwrap().member("effect"), "unknown", "its place was still there");
+    let lock = http.get("/v1/locks/x").expect(200).await;
+    assert!(!lock.text().contains(&session), "{lock:?}");
+}

@@ -25,6 +25,16 @@ async fn begin(node: &Node, path: &str) -> TcpStream {
     stream
 }
 
+/// A request whose caller goes while its entry is on the way to the leader.
+async fn give_up_under_way(leader: &Node, node: &Node, path: &str) {
+    leader.pause();
+    let gone = begin(node, path).await;
+    node.status().await.expect("it serves");
+    drop(gone);
+    node.status().await.expect("it serves");
+    leader.resume();
+}
+
 /// A request whose caller stays.
 fn stay(node: &Node, path: &str) -> JoinHandle<Reply> {
     let call = node.http().post(path, "").patience(PATIENCE);

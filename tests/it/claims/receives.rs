@@ -1,8 +1,10 @@
 //! A message goes to somebody who is there.
 
 use coracle_tests::cluster::Cluster;
+use coracle_tests::wait::{self, PATIENCE};
+use reqwest::Method;
 
-use super::{begin, open, stay, taken_back, waiting};
+use super::{begin, give_up_under_way, open, stay, taken_back, waiting};
 
 /// Where messages are sent, and received.
 const SOURCES: [(&str, &str); 2] =
@@ -30,13 +32,8 @@ async fn what_is_handed_to_a_caller_with_a_key_that_has_gone_goes_back() {
     leader.http().put(SOURCES[1].1, "{}").expect(201).await;
     for (send, from) in SOURCES {
         leader.http().post(send, "x").expect(201).await;
-        // The entry is on its way while the caller goes.
-        leader.pause();
-        let gone = begin(node, &format!("{from}/receive?visibility=10m&idempotency_key={from}")).await;
-        node.status().await.expect("it serves");
-        drop(gone);
-        node.status().await.expect("it serves");
-        leader.resume();
+        give_up_under_way(leader, node, &format!("{from}/receive?visibility=10m&idempotency_key={from}"))
+            .await;
         let got = stay(node, &format!("{from}/receive?wait=30s")).await.unwrap();
         assert_eq!(got.json()["items"][0]["deliveries"], 1, "{got:?}");
     }
@@ -61,11 +58,55 @@ async fn a_repeated_receive_keeps_its_place_and_is_told_only_what_it_still_has()
         let got = repeated.await.unwrap();
         assert!(!got.header("coracle-waited").is_empty(), "{got:?}");
         let receipt = &got.json()["items"][0]["receipt"];
-        assert_eq!(&http.post(&path, "").expect(200).await.json()["items"][0]["receipt"], receipt);
+        assert_eq!(
+            &http.post(&path.replace("50s", "0s"), "").expect(200).await.json()["items"][0]["receipt"],
+            receipt
+        );
         http.post(&format!("{from}/nack"), format!(r#"{{"receipts":[{receipt}]}}"#)).expect(200).await;
         waiting(two, 0).await;
         let again = http.post(&path.replace("50s", "10ms"), "").expect(200).await;
         assert_eq!(again.json()["items"], serde_json::json!([]), "it is another's by now");
         drop(later);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_stream_gets_again_what_it_had_not_settled() {
+    let cluster = Cluster::start(1).await;
+    let http = cluster.nodes[0].http();
+    http.put(SOURCES[1].1, "{}").expect(201).await;
+    for (send, from) in SOURCES {
+        http.post(send, "x").expect(201).await;
+        let path = format!("{from}/receive?hold=true&ttl=10m&idempotency_key={from}");
+        for _ in 0..2 {
+            let got = http.stream(Method::POST, &path).await.unwrap().until("delivered", PATIENCE).await;
+            assert_eq!(got["items"][0]["deliveries"], 1, "{got}");
+            taken_back(&cluster.nodes[0]).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_one_consumer_waits_behind_no_session_that_nobody_knows() {
+    let mut cluster = Cluster::start(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let (http, node) = (cluster.nodes[leader].http(), &cluster.nodes[follower]);
+    http.put("/v1/queues/q", r#"{"single_active":true}"#).expect(201).await;
+    // One whose wait ran out, one that went away, and one that is too slow to collect.
+    http.post("/v1/queues/q/receive?ttl=10m&wait=10ms", "").expect(200).await;
+    let gone = begin(node, "/v1/queues/q/receive?ttl=10m&wait=5m").await;
+    waiting(node, 1).await;
+    drop(gone);
+    taken_back(node).await;
+    let slow = stay(node, "/v1/queues/q/receive?ttl=10m&wait=50s");
+    waiting(node, 1).await;
+    node.pause();
+    http.post("/v1/queues/q/messages", "x").expect(201).await;
+    wait::until("it was not collected", PATIENCE, || async {
+        anyhow::ensure!(http.get("/v1/queues/q").send().await?.json()["ready"] == 1);
+        Ok(())
+    })
+    .await;
+    node.resume();
+    assert_eq!(slow.await.unwrap().json()["items"][0]["value"], "x");
 }

@@ -8,7 +8,7 @@ use coracle_tests::cluster::Cluster;
 use coracle_tests::wait::{self, PATIENCE};
 use reqwest::Method;
 
-use super::{open, taken_back};
+use super::{give_up_under_way, open, taken_back};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_over_is_not_granted_again() {
@@ -106,4 +106,17 @@ async fn only_the_last_connection_closes_its_session() {
     two.get("/v1/locks/x").expect(200).await;
     drop(new);
     two.post("/v1/locks/x/acquire?ttl=1m&wait=30s", "").patience(PATIENCE).expect(200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_that_comes_after_its_call_was_taken_back_claims_anew() {
+    let mut cluster = Cluster::start(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let (leader, node) = (&cluster.nodes[leader], &cluster.nodes[follower]);
+    let path = format!("/v1/locks/x/acquire?session={}&idempotency_key=k", open(node.http()).await);
+    give_up_under_way(leader, node, &path).await;
+    taken_back(node).await;
+    node.http().get("/v1/locks/x").expect(404).await;
+    let token = async || node.http().post(&path, "").expect(200).await.number("token");
+    assert_eq!(token().await, token().await);
 }

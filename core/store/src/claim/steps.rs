@@ -83,7 +83,7 @@ fn ask(
             end(state, &stake, asker.claim);
             continue;
         }
-        let is_older = were_there && stake.key.family() != Family::SESSION;
+        let is_older = were_there && does_something;
         state.claims.change(&stake, |askers| {
             if is_older && askers.is_empty() {
                 // A transaction or a transfer made it, for somebody who is not written down.

@@ -14,7 +14,7 @@ use crate::refusal::session_expired;
 use crate::withdrawal::{Undo, Withdrawal};
 use crate::{App, Caller, Done, Fault};
 
-/// Who sends an idempotency key means to ask again when its connection breaks: so long its claim waits for that.
+/// Who sends a key or a name means to ask again when its connection breaks: so long its claim waits for that.
 const RETRY_GRACE: Duration = Duration::from_secs(2);
 
 /// What a session has by a claim, each with the operation that gives it back.
@@ -72,14 +72,17 @@ impl App {
         stakes: Vec<Stake>,
     ) -> Result<bool, Fault> {
         let claiming = Claiming { step: Step::Ask, asker, stakes, operation: None };
-        let reply = self.propose(caller.unconditional(), Action::Claim(Box::new(claiming))).await?;
+        let reply = self
+            .propose(caller.unconditional().until(self.deadline()), Action::Claim(Box::new(claiming)))
+            .await?;
         if reply.result == Err(Refusal::ClaimEnded) { Ok(false) } else { Done::of(reply).map(|_| true) }
     }
 
     /// What takes one request back if its caller goes away unanswered.
     pub(crate) fn abandonment(&self, caller: &Caller, asker: Asker, stakes: Stakes) -> Withdrawal {
-        let grace = if caller.idempotency.is_some() { RETRY_GRACE } else { Duration::ZERO };
-        Withdrawal::new(self, caller.unconditional(), Some(Undo::Abandon(asker, stakes))).after(grace)
+        let may_retry = caller.idempotency.is_some() || caller.claim != ClaimId::UNNAMED;
+        let grace = if may_retry { RETRY_GRACE } else { Duration::ZERO };
+        Withdrawal::new(self, caller.taking_back(), Some(Undo::Abandon(asker, stakes))).after(grace)
     }
 
     /// Take what has no line, such as a membership: `stake` if it is for a session that the caller has named.
@@ -93,12 +96,30 @@ impl App {
         let Some(asker) = self.asker(&caller).await? else { return self.run(caller, operation).await };
         let mut withdrawal = self.abandonment(&caller, asker, vec![(stake.clone(), release.into())]);
         let operation = operation.into().encode();
-        let reply = self.step(caller, (Step::Ask, Some(asker)), vec![stake.clone()], operation).await?;
-        let is_over = reply.replayed
-            && reply.result.is_ok()
-            && !self.join(&withdrawal.caller, asker, vec![stake]).await.map_err(Fault::after_entry)?;
+        let mut part = 0;
+        let answer = loop {
+            let reply = self
+                .step(caller.part(part), (Step::Ask, Some(asker)), vec![stake.clone()], operation.clone())
+                .await?;
+            if !reply.replayed
+                || reply.result.is_err()
+                || self.join(&caller, asker, vec![stake.clone()]).await.map_err(Fault::after_entry)?
+            {
+                break Done::of(reply);
+            }
+            if !self.was_abandoned(&caller).await? {
+                break Err(ended());
+            }
+            part += 1;
+        };
         withdrawal.settle();
-        if is_over { Err(ended()) } else { Done::of(reply)?.recipe::<V>() }
+        answer?.recipe::<V>()
+    }
+
+    /// Whether an earlier request with the caller's key was taken back unanswered: then its retry claims anew.
+    pub(crate) async fn was_abandoned(&self, caller: &Caller) -> Result<bool, Fault> {
+        self.barrier(self.deadline()).await.map_err(Fault::after_entry)?;
+        Ok(self.remembers(&caller.taking_back()))
     }
 
     /// Before a repeated answer says that a session has something: see that it still does.

@@ -116,15 +116,15 @@ impl App {
         self.barrier(caller.deadline).await?;
         let (held, is_alive, revision) =
             self.node.read(|store| (token(store), store.session(session).is_some(), store.revision()));
+        let is_asked = |store: &Store| store.askers(&stake).iter().any(|asker| asker.claim == caller.claim);
+        if is_alive && caller.claim != ClaimId::UNNAMED && self.knows_claims() && !self.node.read(is_asked) {
+            return Err(ended().at_revision(revision));
+        }
         let token = match held {
             Some(token) if expected.is_none_or(|expected| expected == token) => token,
             _ if !is_alive => return Err(session_expired(session)),
             _ => return Err(Fault::new(code, format!("{otherwise} session={session}")).at_revision(revision)),
         };
-        let is_asked = |store: &Store| store.askers(&stake).iter().any(|asker| asker.claim == caller.claim);
-        if caller.claim != ClaimId::UNNAMED && self.knows_claims() && !self.node.read(is_asked) {
-            return Err(ended().at_revision(revision));
-        }
         let valid_for = self.node.renew(session, caller.deadline).await?;
         self.renewals.note(session, caller.received, valid_for);
         let outcome = Renewed { token, valid_for: valid_for.into() };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coracle_recipes::{self as recipes, Turn};
-use coracle_store::{Asker, ClaimId, Outcome, Refusal, Revision, SessionId, Stake, Step};
+use coracle_store::{Asker, Operation, Outcome, Refusal, Revision, SessionId, Stake, Step};
 
 use super::{Claim, Patience, TurnOf};
 use crate::hand_out::{GiveBack, HandedOut};
@@ -73,12 +73,11 @@ impl Request {
             return self.caller.clone();
         }
         self.waited = self.caller.received.elapsed();
-        let caller = if C::IS_HANDED {
-            // A retry goes through the same entries, and is handed what this request was.
-            Caller { guards: Vec::new(), ..self.caller.part(self.entries - 1) }
-        } else {
-            Caller { idempotency: None, ..self.caller.clone() }
-        };
+        // A retry goes through the same entries, and finds what this request got.
+        let mut caller = self.caller.part(self.entries - 1);
+        if C::IS_HANDED {
+            caller.guards.clear();
+        }
         caller.until(app.deadline())
     }
 
@@ -152,16 +151,18 @@ impl Request {
         claim: &mut C,
         mut done: Done<TurnOf<C>>,
     ) -> Result<Option<Done<TurnOf<C>>>, Fault> {
-        app.barrier(self.caller.deadline).await.map_err(Fault::after_entry)?;
+        app.barrier(app.deadline()).await.map_err(Fault::after_entry)?;
         match &mut done.outcome {
             Turn::Granted(grant) if !claim.ends(app, grant) => {
                 let holder = claim.holder(grant);
                 if !app.node.read(|store| claim.still_has(store, grant))
                     || !self.join(app, claim, holder).await?
                 {
-                    // Of a named claim the log knows whether it has ended, or was only abandoned.
-                    let is_named = self.asker.is_some_and(|asker| asker.claim != ClaimId::UNNAMED);
-                    return if is_named { Ok(None) } else { Err(app.over(holder)) };
+                    return if app.was_abandoned(&self.caller).await? {
+                        Ok(None)
+                    } else {
+                        Err(app.over(holder))
+                    };
                 }
             }
             // What has become of the place the wait finds out.
@@ -192,8 +193,14 @@ impl Request {
         claim: &C,
         session: SessionId,
     ) -> Result<(Revision, bool), Fault> {
-        let caller = self.withdrawal.caller.clone().until(app.deadline());
-        let (stakes, operation) = (self.stakes(claim, session), claim.withdrawal(session).encode());
+        // What a retry has taken over of a claim that is handed something stays: see `hand_out`.
+        let caller = if C::IS_HANDED { self.withdrawal.caller.clone() } else { self.caller.unconditional() };
+        let operation = if C::IS_HANDED && self.withdrawal.closes() {
+            Operation::CloseSession(session)
+        } else {
+            claim.withdrawal(session).encode()
+        };
+        let (caller, stakes) = (caller.until(app.deadline()), self.stakes(claim, session));
         let reply = app.step(caller, (Step::Withdraw, self.asker), stakes, operation).await?;
         app.catch_up(reply.revision).await?;
         Ok((reply.revision, reply.result == Ok(Outcome::None)))

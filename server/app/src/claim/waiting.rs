@@ -175,8 +175,9 @@ impl<C: Claim> Waiting<C> {
                 return Err(claim.missed(&self.app, Missed::default()).at_revision(revision));
             }
         };
-        if let Some(renewal) = &mut self.renewal {
+        if let Some(mut renewal) = self.renewal.take() {
             renewal.session = session;
+            self.renewal = Some(renewal.found_again(replayed));
         }
         if let Turn::Granted(grant) = outcome {
             return self.granted_at(revision, grant).await.map(Some);

@@ -12,7 +12,7 @@ use coracle_recipes::queue::{
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Revision, Selection, SessionId, View};
 
-use super::receive::{give_back, through};
+use super::receive::{give_back, through, uncounted};
 use super::{Received, watching};
 use crate::claim::{Blocker, Standing};
 use crate::hand_out::HandedOut;
@@ -61,6 +61,13 @@ pub async fn consume(
     let Consume { queue, terms, open, wait } = wanted;
     let (terms, alone) = (through(app, terms), caller.unconditional());
     let Done { revision, replayed, outcome: (session, _) } = session::open(app, caller, open).await?;
+    if replayed {
+        // Nobody knows how much of the first stream arrived: what it has not settled is delivered again.
+        let unsettled = app.node.read(|store| queue::receipts(store.view(), &queue, session));
+        for receipts in unsettled.chunks(queue::RECEIVE) {
+            app.run(alone.clone(), uncounted(queue.clone(), receipts.to_vec())).await?;
+        }
+    }
     let told = Told::default();
     let consuming =
         Consuming { app: app.clone(), queue, terms, session, revision, ticket: None, place: None, told };

@@ -13,6 +13,7 @@ use coracle_recipes::queue::{
     Ticket,
 };
 use coracle_recipes::{self as recipes, Turn};
+use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Key, Revision, Selection, SessionId, Store};
 
 use super::generation;
@@ -29,6 +30,8 @@ pub struct Receive {
     asked: queue::Receive,
     /// Its place in the line, once it has one.
     ticket: Option<Ticket>,
+    /// The session that is opened for its messages to depend on, if it names none.
+    private: Option<OpenSession>,
     /// Which of the receipts it came with were current.
     acked: Vec<bool>,
 }
@@ -65,7 +68,11 @@ pub async fn receive(
     }
     let terms = if wait { through(app, terms) } else { terms };
     let asked = queue::Receive { queue: queue.clone(), terms, attach: patience.attach.clone(), wait, acks };
-    match app.claim(caller, patience, Receive { asked, ticket: None, acked: Vec::new() }).await? {
+    let private = match &asked.attach {
+        Attach::Private(open) if terms.bound => Some(open.clone()),
+        _ => None,
+    };
+    match app.claim(caller, patience, Receive { asked, ticket: None, private, acked: Vec::new() }).await? {
         Soon::Now(done) => Ok(Soon::Now(received(app, &queue, done).await?)),
         Soon::Later(answer) => {
             let app = app.clone();
@@ -116,6 +123,11 @@ pub(super) fn through(app: &App, terms: Terms) -> Terms {
     Terms { node: app.knows_claims().then(|| app.id()), ..terms }
 }
 
+/// Gives messages back as if nobody had had them.
+pub(super) fn uncounted(queue: Box<str>, receipts: Vec<Receipt>) -> Operation {
+    Operation::Nack(Receipts { queue, receipts, all: false }, Nack { uncounted: true, ..Nack::default() })
+}
+
 fn receipt(message: &Delivery) -> Receipt {
     Receipt { id: message.id, delivery: message.delivery }
 }
@@ -126,14 +138,15 @@ pub(super) fn give_back(queue: Box<str>, is_private: bool) -> GiveBack {
     Box::new(move |outcome| {
         let recipes::Outcome::Queue(outcome) = outcome else { return None };
         let operation = match outcome {
-            Outcome::Waiting(ticket, ..) => Operation::Leave(queue, *ticket),
-            Outcome::Delivered(Delivered { session: Some(session), .. }) if is_private => {
+            Outcome::Waiting(_, session, _)
+            | Outcome::Delivered(Delivered { session: Some(session), .. })
+                if is_private =>
+            {
                 return Some(Undo::Close(*session));
             }
+            Outcome::Waiting(ticket, ..) => Operation::Leave(queue, *ticket),
             Outcome::Delivered(delivered) if !delivered.messages.is_empty() => {
-                let receipts = delivered.messages.iter().map(receipt).collect();
-                let nack = Nack { uncounted: true, ..Nack::default() };
-                Operation::Nack(Receipts { queue, receipts, all: false }, nack)
+                uncounted(queue, delivered.messages.iter().map(receipt).collect())
             }
             _ => return None,
         };
@@ -149,7 +162,7 @@ impl Claim for Receive {
     const IS_HANDED: bool = true;
 
     fn give_back(&self) -> Option<GiveBack> {
-        let give_back = give_back(self.asked.queue.clone(), matches!(self.asked.attach, Attach::Private(_)));
+        let give_back = give_back(self.asked.queue.clone(), self.private.is_some());
         if !self.asked.terms.at_most_once {
             return Some(give_back);
         }
@@ -200,6 +213,10 @@ impl Claim for Receive {
             }
             recipes::Outcome::Queue(Outcome::Waiting(ticket, session, acked)) => {
                 self.ticket = Some(ticket);
+                if self.private.is_some() {
+                    // As a queue's one consumer it outlives its place, and another one would wait behind it.
+                    self.asked.attach = Attach::Session(session);
+                }
                 if !acked.is_empty() {
                     self.acked = acked;
                 }
@@ -244,12 +261,17 @@ impl Claim for Receive {
     }
 
     fn has_lost_its_place(&self, refused: &Fault) -> bool {
-        refused.code == Code::SessionExpired && self.ticket.is_some()
+        let tried_its_old_session = self.private.is_some() && matches!(self.asked.attach, Attach::Session(_));
+        refused.code == Code::SessionExpired && (self.ticket.is_some() || tried_its_old_session)
     }
 
-    /// The receipts that it came with are settled, and its own session went with its last place.
+    /// The receipts that it came with are settled, and its own session may have gone with its last place.
     fn begin_anew(&mut self) {
-        self.ticket = None;
+        if self.ticket.take().is_none()
+            && let Some(open) = &self.private
+        {
+            self.asked.attach = Attach::Private(open.clone());
+        }
         self.asked.acks.clear();
         if let Attach::Private(open) = &mut self.asked.attach {
             open.id = draw_session();

@@ -13,7 +13,7 @@ use coracle_store::{Attach, Key, Millis, Revision, Selection, SessionId, Timesta
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::receive::{Answered, Ready, Receiving, Seen, line_of};
+use super::receive::{Answered, Ready, Receiving, Seen, line_of, uncounted};
 use crate::app::draw_session;
 use crate::claim::{Blocker, Standing};
 use crate::hold::{BEAT, Frame, Held, Hold, Holding, Opened, Stream, end_of};
@@ -62,6 +62,12 @@ pub async fn hold(
     let (alone, open) =
         (caller.unconditional(), OpenSession::new(draw_session(), Millis(hold.ttl.as_millis())));
     let Done { revision, replayed, outcome: (session, _) } = crate::session::open(app, caller, open).await?;
+    // Nobody knows how much of an earlier stream arrived: what it has not settled is delivered again.
+    let unsettled = app.node.read(|store| topic::receipts(store.view(), &receive.from, session));
+    if !unsettled.is_empty() {
+        let done = app.run(alone.clone(), uncounted(receive.from.clone(), unsettled)).await?;
+        app.catch_up(done.revision).await?;
+    }
     let receive = Receive { attach: Attach::Session(session), ..receive };
     let consuming = Consuming::new(Receiving::new(app, alone.clone(), receive), session, revision);
     let stream =

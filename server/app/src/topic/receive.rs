@@ -52,8 +52,7 @@ pub async fn receive(
     let received = caller.received;
     let mut receiving = Receiving::new(app, caller, receive);
     let mut answered = receiving.ask().await?;
-    let follows = |last| last == Last::GivenBack || (last == Last::Repeated && !wait.is_zero());
-    while answered.goes_on(wait, received) || (follows(receiving.last) && !answered.is_final()) {
+    while answered.goes_on(wait, received) || (receiving.is_behind && !answered.is_final()) {
         answered = receiving.ask().await?;
     }
     if answered.is_final() || wait.is_zero() {
@@ -80,20 +79,11 @@ pub(super) struct Receiving {
     settled: Vec<bool>,
     private: Option<Private>,
     replayed: bool,
-    last: Last,
+    /// An earlier request with this key went on from the last entry, or gave back what that handed out.
+    is_behind: bool,
     waited: Duration,
     /// Gives back what the last entry handed out, until the caller is told.
     untold: Option<Withdrawal>,
-}
-
-/// Whose entry the last one was.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Last {
-    Own,
-    /// Of an earlier request with this key, which may have gone on if it waited.
-    Repeated,
-    /// The same, and it gave back what it was handed.
-    GivenBack,
 }
 
 /// The private session of a receive.
@@ -137,7 +127,7 @@ impl Receiving {
             settled: Vec::new(),
             private,
             replayed: false,
-            last: Last::Own,
+            is_behind: false,
             waited: Duration::ZERO,
             untold: None,
         }
@@ -146,7 +136,7 @@ impl Receiving {
     /// Propose the receive.
     pub async fn ask(&mut self) -> Result<Answered, Fault> {
         let caller = self.caller.part(self.part).until(self.app.deadline());
-        self.last = Last::Own;
+        self.is_behind = false;
         // What is acknowledged at once cannot go back.
         let from = (!self.receive.ack).then(|| self.receive.from.clone());
         let undo = Box::new(move |outcome: &recipes::Outcome| give_back(from?, outcome));
@@ -163,8 +153,8 @@ impl Receiving {
             return Err(Fault::odd(&done.outcome));
         };
         if done.replayed {
-            (self.replayed, self.last) =
-                (true, if was_given_back { Last::GivenBack } else { Last::Repeated });
+            self.replayed = true;
+            self.is_behind = was_given_back || self.app.remembers(&self.caller.part(self.part));
             let Receive { from, ack, .. } = &self.receive;
             self.app.node.read(|store| {
                 got.deliveries.retain(|it| *ack || topic::is_current(store.view(), from, it.receipt));
@@ -308,8 +298,12 @@ fn ttl(open: &OpenSession) -> Span {
 fn give_back(from: Name, outcome: &recipes::Outcome) -> Option<Undo> {
     let recipes::Outcome::Topic(Outcome::Received(got)) = outcome else { return None };
     let receipts: Vec<Receipt> = got.deliveries.iter().map(|delivery| delivery.receipt).collect();
-    let nack = Settle::Nack(Nack { uncounted: true, ..Nack::default() });
-    (!receipts.is_empty()).then(|| Undo::Program(Box::new(Operation::Settle(from, receipts, nack).into())))
+    (!receipts.is_empty()).then(|| Undo::Program(Box::new(uncounted(from, receipts).into())))
+}
+
+/// Gives messages back as if nobody had had them.
+pub(super) fn uncounted(from: Name, receipts: Vec<Receipt>) -> Operation {
+    Operation::Settle(from, receipts, Settle::Nack(Nack { uncounted: true, ..Nack::default() }))
 }
 
 /// The name of the line of those who receive through this node.
