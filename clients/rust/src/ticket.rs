@@ -59,10 +59,11 @@ impl Ticket {
     pub async fn send(&mut self, call: Call) -> Result<Answer, Error> {
         let answer = self.client.send(self.name.on(call)).await?;
         self.is_placed = true;
-        // An older cluster has not recorded the name, and would not find the claim by it after an upgrade.
-        let name = if answer.text(HEADER).is_some() { &self.name } else { &Name::NONE };
-        for ending in &mut self.endings {
-            ending.amend(|call| name.on(call));
+        // An older cluster has not recorded the name, and after an upgrade the name would not end what that request made.
+        if answer.text(HEADER).is_none() {
+            for ending in &mut self.endings {
+                ending.amend(|call| Name::NONE.on(call));
+            }
         }
         Ok(answer)
     }

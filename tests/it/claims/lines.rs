@@ -124,6 +124,11 @@ async fn an_entry_that_has_passed_learns_so_and_cannot_end_the_next() {
     call("enter?id=a&claim=new&keep=true").expect(202).await;
     call("leave?id=a&claim=old").refused(410, "claim_ended").await;
     call("enter?id=b").expect(200).await;
+    // A process that was killed, and its successor, which gives up.
+    call("enter?id=a&claim=killed&keep=true").expect(202).await;
+    call("enter?id=a&claim=restarted&keep=true").expect(202).await;
+    call("leave?id=a&claim=restarted").expect(200).await;
+    call("enter?id=b").refused(409, "barrier_waiting").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -33,6 +33,10 @@ pub(crate) fn take_step(
     let all = |test: &dyn Fn(&[Asker]) -> bool| stakes.iter().all(|stake| test(state.claims.askers(stake)));
     let is_last = match step {
         Step::Ask => return ask(state, program, asker, stakes, does_something, run),
+        // Without a session nothing ends the claim of a process that has died: its successor speaks for both.
+        Step::Withdraw | Step::Release if stakes.iter().all(|stake| stake.session.is_none()) => {
+            all(&|askers| askers.last().is_some_and(goes))
+        }
         Step::Withdraw => {
             all(&|askers| askers.last() == Some(&asker) && askers.iter().all(|it| it.claim == asker.claim))
         }
