@@ -67,7 +67,10 @@ pub async fn hold(connection: &Connection, acquire: Acquire, args: Terms) -> Res
         let _ = tokio::time::timeout(RELEASE_LOST, guard.release()).await;
         return Err(Failure::Exit(CLAIM_LOST));
     }
-    release(guard).await?;
+    if let Err(lost) = release(guard).await {
+        end?.kill_leftovers();
+        return Err(lost);
+    }
     match end?.code() {
         0 => Ok(()),
         code => Err(Failure::Exit(code)),

@@ -70,9 +70,10 @@ async fn the_first_process_collects_orphans() {
 }
 
 #[tokio::test]
-async fn a_command_runs_without_proc() {
+async fn a_command_runs_without_proc_and_without_a_shell() {
     let Some(scene) = scene().await else { return };
     scene.script("bare", "mount -t tmpfs none /proc && exec coracle lock x --ttl 5m -- sh -c 'exit 7'");
     assert_eq!(scene.start(&format!("{CONTAINER} ./bare")).code().await, Some(7));
-    scene.run("coracle lock x --wait 0 -- true").await;
+    scene.script("bare", "mount --bind /dev/null /bin/sh && exec coracle lock x --wait 0 -- sleep 0.2");
+    scene.run(&format!("{CONTAINER} ./bare")).await;
 }

@@ -3,6 +3,7 @@
 
 mod containers;
 mod deaths;
+mod leftovers;
 mod losses;
 mod scene;
 mod shell;

@@ -169,6 +169,12 @@ pub fn children(pid: i32) -> Vec<i32> {
     all.filter(|child| parent(*child) == Some(pid)).collect()
 }
 
+/// A process and those of its children that run the same file: what `killall /path/to/coracle` finds.
+pub fn namesakes(pid: i32) -> Vec<i32> {
+    let file = |pid: i32| std::fs::read_link(format!("/proc/{pid}/exe")).ok();
+    children(pid).into_iter().filter(|child| file(*child) == file(pid)).chain([pid]).collect()
+}
+
 pub fn is_gone(pid: i32) -> bool {
     status(pid, "State").is_none_or(|state| state.starts_with(['Z', 'X']))
 }

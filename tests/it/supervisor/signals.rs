@@ -4,7 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 
 use rustix::process::Signal;
 
-use super::scene::{Scene, children, is_gone, send};
+use super::scene::{Scene, children, is_gone, namesakes, send};
 
 /// Writes down its signals. After SIGTERM it drains for a second.
 const SERVER: &str = "trap 'echo term >>got' TERM; trap 'echo usr1 >>got' USR1; : >got; echo $$ >step.pid
@@ -31,6 +31,24 @@ async fn sigterm_arrives_once_whoever_it_is_sent_to() {
     };
     for verb in ["lock x", "service register web --port 80"] {
         tokio::join!(once(verb, true), once(verb, false));
+    }
+}
+
+#[tokio::test]
+async fn sigterm_for_all_that_run_our_file_reaches_the_command() {
+    let scene = Scene::new().await;
+    let (mut lock, _) = scene.start_job("coracle lock x -- ./job").await;
+    for pid in namesakes(lock.pid()) {
+        send(pid, Signal::TERM);
+    }
+    assert_eq!(lock.code().await, Some(143));
+}
+
+#[tokio::test]
+async fn the_end_of_a_command_is_seen_however_sigchld_was_inherited() {
+    let scene = Scene::new().await;
+    for how in ["block", "ignore"] {
+        scene.run(&format!("env --{how}-signal=CHLD coracle lock x -- true")).await;
     }
 }
 

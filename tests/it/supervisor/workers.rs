@@ -68,12 +68,10 @@ async fn ctrl_c_waits_and_a_second_signal_kills() {
 }
 
 #[tokio::test]
-async fn a_program_that_cannot_be_started_ends_the_worker() {
+async fn a_program_that_is_not_there_fails_like_any_other() {
     let scene = scene().await;
-    for (program, code) in [("./absent", 127), ("./said", 126)] {
-        assert_eq!(scene.start(&format!("coracle queue work q -- {program}")).code().await, Some(code));
-        assert_eq!((scene.queue("ready").await, scene.queue("dead").await), (1, 0));
-    }
+    scene.run("coracle queue work q --once -- ./absent").await;
+    assert_eq!(scene.queue("dead").await, 1);
 }
 
 #[tokio::test]

@@ -35,6 +35,8 @@ pub struct Children {
 #[derive(Default)]
 struct State {
     status: Option<ExitStatus>,
+    /// It is a command, and is suspended with us. Helpers stay awake.
+    is_in_job: bool,
     terminal: Option<Terminal>,
     /// It gets the terminal when it goes on, if we have it then.
     wants_terminal: bool,
@@ -108,8 +110,7 @@ impl Children {
             let _ = killpg(getpgrp(), SIGCONT);
             return;
         }
-        // Watchdogs block it, and stay awake.
-        for (group, state) in &mut self.known {
+        for (group, state) in self.known.iter_mut().filter(|(_, state)| state.is_in_job) {
             state.is_suspended = true;
             let _ = killpg(*group, SIGTSTP);
         }
@@ -154,9 +155,10 @@ impl Child {
         killpg(self.0, None) == Err(nix::errno::Errno::ESRCH)
     }
 
-    /// Let it have the terminal: at once, or when it first uses it.
-    pub fn offer_terminal(&self, at_once: bool) {
+    /// Make it part of our job, and let it have the terminal: at once, or when it first uses it.
+    pub fn join_job(&self, at_once: bool) {
         self.state(|state| {
+            state.is_in_job = true;
             state.terminal = Terminal::open(getpgrp(), self.0);
             if at_once && let Some(terminal) = &mut state.terminal {
                 terminal.lend();

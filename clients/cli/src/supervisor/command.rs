@@ -10,6 +10,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::gate::Gate;
 use super::running::Rules;
+use super::strays::Mark;
 use super::watchdog::Watchdog;
 use super::{End, Lease, Running, Signal, Signals, program, signals};
 use crate::exit::Failure;
@@ -26,7 +27,7 @@ pub struct Command<'a> {
 
 impl<'a> Command<'a> {
     pub fn new(argv: &[OsString]) -> Self {
-        let rules = Rules { lease: None, grace: GRACE, may_leave_processes: false };
+        let rules = Rules { lease: None, grace: GRACE, mark: Mark::new() };
         Self {
             argv: argv.to_vec(),
             process: std::process::Command::new(program::running()),
@@ -54,6 +55,7 @@ impl<'a> Command<'a> {
 
     pub fn lease(mut self, lease: Lease<'a>) -> Self {
         self.rules.lease = Some(lease);
+        self.process.env(self.rules.mark.variable(), "1");
         self
     }
 
@@ -78,15 +80,13 @@ impl<'a> Command<'a> {
             None => io::stdin().as_fd().try_clone_to_owned()?,
         };
         let (gate, child) = Gate::spawn(self.process, &self.argv, self.rules.lease.is_some())?;
-        let watchdog = Watchdog::start(child.pid()).await?;
-        child.offer_terminal(is_interactive);
+        let watchdog = Watchdog::start(child.pid(), self.rules.mark).await?;
+        child.join_job(is_interactive);
         Running::begin(child, gate, watchdog, self.rules, input.as_fd())
     }
 
-    /// Run a command that holds nothing, so what it starts in the background may stay. A signal ends the command first,
-    /// and then us.
-    pub async fn run(mut self) -> Result<End, Failure> {
-        self.rules.may_leave_processes = true;
+    /// Run a command that holds nothing. A signal ends the command first, and then us.
+    pub async fn run(self) -> Result<End, Failure> {
         let signals = Signals::listen();
         let mut running = self.start().await?;
         let mut ending = None;

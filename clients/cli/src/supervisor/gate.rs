@@ -1,10 +1,10 @@
 //! The first moments of a command: this program, which waits until all is prepared and then becomes the command.
 //!
 //! The standard library runs no safe code between fork and exec, hence this step. Its standard input is a socket. The
-//! word to go brings the command's real input with it, and a byte comes back if the program cannot be executed.
+//! word to go brings the command's real input with it.
 
 use std::ffi::OsString;
-use std::io::{self, IoSlice, IoSliceMut, Read, Write};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -31,14 +31,13 @@ impl Gate {
         is_leased: bool,
     ) -> io::Result<(Self, Child)> {
         let (ours, theirs) = UnixStream::pair()?;
-        ours.set_nonblocking(true)?;
         this_program.arg("__exec").args(is_leased.then_some("--leased")).arg("--").args(argv);
         this_program.stdin(OwnedFd::from(theirs));
         Ok((Self(ours), Child::spawn(this_program)?))
     }
 
     /// Let the command begin, with this standard input.
-    pub fn open(&self, input: BorrowedFd) -> io::Result<()> {
+    pub fn open(self, input: BorrowedFd) -> io::Result<()> {
         let input = [input];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
@@ -48,11 +47,6 @@ impl Gate {
             Ok(_) | Err(rustix::io::Errno::PIPE) => Ok(()),
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// Whether the process, which has ended, could not execute the program.
-    pub fn has_failed(&mut self) -> bool {
-        matches!(self.0.read(&mut [0]), Ok(1))
     }
 }
 
@@ -76,10 +70,9 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         let _ = nix::sys::prctl::set_pdeathsig(Signal::SIGKILL);
     }
     reset_signals()?;
-    let mut gate = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let gate = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let Some(input) = wait_for_input(&gate)? else { return Err(Failure::Exit(CLAIM_LOST)) };
     let error = std::process::Command::new(program).args(arguments).stdin(input).exec();
-    let _ = gate.write_all(&[0]);
     say!("coracle: cannot execute {}: {error}", program.display());
     let is_missing = error.kind() == io::ErrorKind::NotFound;
     Err(Failure::Exit(if is_missing { NO_SUCH_COMMAND } else { NOT_EXECUTABLE }))

@@ -1,6 +1,7 @@
 //! The one way in which this program runs another (docs/adr/0020).
 //!
-//! A command is our direct child and leads a process group of its own. That group outlives neither us nor its [`Lease`].
+//! A command is our direct child and leads a process group of its own. That group outlives neither us nor its [`Lease`],
+//! unless the command has exited by itself before.
 //!
 //! | file | job |
 //! |---|---|
@@ -8,6 +9,8 @@
 //! | `running` | a command from its start to the end of its group |
 //! | `lease` | when it has to stop |
 //! | `gate`, `watchdog` | this program as the two processes that help |
+//! | `witness` | a shell as the third |
+//! | `strays` | steps that have left the group |
 //! | `children`, `signals` | what a process has once: its children with job control, and its signals |
 //! | `terminal` | lending the terminal |
 //!
@@ -20,8 +23,10 @@ mod lease;
 pub mod program;
 mod running;
 pub mod signals;
+mod strays;
 mod terminal;
 mod watchdog;
+mod witness;
 
 use clap::Parser;
 

@@ -9,15 +9,17 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::{self, SIGCONT, SIGKILL, SIGTERM};
+use nix::sys::signal::killpg;
+use nix::unistd::Pid;
 
 use super::children::{CHANGED, Child};
 use super::gate::Gate;
 use super::lease::{Lease, STEP, Verdict};
 use super::signals::{ENDING, Signals};
+use super::strays::Mark;
 use super::watchdog::Watchdog;
 
-/// SIGTERM is held back for so long, to see whether its sender reaches the command by itself. What a command leaves
-/// behind has the same time to finish, or to leave the group as a daemon does.
+/// SIGTERM is held back for so long, to see whether its sender reaches the command by itself.
 const HOLD_BACK: Duration = Duration::from_millis(200);
 /// A SIGTERM that the command got longer than this before ours was another one.
 const SAME_SIGNAL: Duration = Duration::from_secs(2);
@@ -28,8 +30,8 @@ pub struct Rules<'a> {
     pub lease: Option<Lease<'a>>,
     /// From SIGTERM to SIGKILL.
     pub grace: Duration,
-    /// If it exits by itself, the rest of its group is left alone.
-    pub may_leave_processes: bool,
+    /// Only a command with a lease carries it.
+    pub mark: Mark,
 }
 
 /// How a command has ended.
@@ -38,16 +40,25 @@ pub struct End {
     pub status: ExitStatus,
     /// Its lease did not last to the end.
     pub is_lost: bool,
-    /// The program could not be executed. That has been said, and the code is 126 or 127.
-    pub never_ran: bool,
     /// As far as we know, it was sent SIGTERM.
     pub got_sigterm: bool,
+    /// Its group, if processes were left in it.
+    group: Option<Pid>,
+    mark: Mark,
 }
 
 impl End {
     /// The exit code as a shell would tell it: 128 + signal if it was killed.
     pub fn code(self) -> u8 {
         code(self.status)
+    }
+
+    /// Kill what it has left in the background: its lease turns out to have been lost before.
+    pub fn kill_leftovers(self) {
+        if let Some(group) = self.group {
+            let _ = killpg(group, SIGKILL);
+        }
+        self.mark.kill_all();
     }
 }
 
@@ -77,10 +88,18 @@ impl<'a> Running<'a> {
     ) -> io::Result<Self> {
         let pid = child.pid().as_raw();
         let (sigterm, verdict) = (Sigterm::NotAsked, Verdict::Fine);
-        let mut group =
-            Group { child, gate, watchdog, rules, sigterm, kill_at: None, verdict, is_over: false };
+        let mut group = Group {
+            child,
+            watchdog,
+            rules,
+            sigterm,
+            is_told_to_stop: false,
+            kill_at: None,
+            verdict,
+            is_over: false,
+        };
         group.follow_lease();
-        group.gate.open(input)?;
+        gate.open(input)?;
         Ok(Self { pid, phase: Phase::Alive(Box::new(group)) })
     }
 
@@ -96,6 +115,7 @@ impl<'a> Running<'a> {
     /// The same for a signal that we got earlier.
     pub fn pass_on_from(&mut self, received: Instant, signal: Signal) {
         let Phase::Alive(group) = &mut self.phase else { return };
+        group.is_told_to_stop |= ENDING.contains(&signal);
         match (signal, group.sigterm) {
             (SIGTERM, Sigterm::NotAsked) => group.sigterm = Sigterm::HeldBack(received),
             (SIGKILL, _) => group.kill(),
@@ -153,10 +173,11 @@ enum Sigterm {
 
 struct Group<'a> {
     child: Child,
-    gate: Gate,
     watchdog: Watchdog,
     rules: Rules<'a>,
     sigterm: Sigterm,
+    /// A signal that asks for its end was passed on.
+    is_told_to_stop: bool,
     kill_at: Option<Instant>,
     /// The worst that has been carried out.
     verdict: Verdict,
@@ -179,10 +200,11 @@ impl Group<'_> {
         self.send_sigterm_if_due();
 
         let status = status?;
-        let may_stay = self.rules.may_leave_processes && status.code().is_some() && self.kill_at.is_none();
-        self.is_over = is_empty || may_stay || self.killed_for().is_some_and(|time| time > DYING);
+        self.is_over = self.has_exited_by_itself(status)
+            || (is_empty && !self.rules.mark.kill())
+            || self.killed_for().is_some_and(|time| time > DYING);
         if !self.is_over {
-            if status.signal() == Some(SIGKILL as i32) {
+            if is_empty || code(status) == 128 + SIGKILL as u8 {
                 self.kill();
             } else {
                 self.stop();
@@ -192,9 +214,21 @@ impl Group<'_> {
         Some(End {
             status,
             is_lost: self.verdict != Verdict::Fine,
-            never_ran: self.gate.has_failed(),
+            group: (!is_empty).then(|| self.child.pid()),
+            mark: self.rules.mark,
             got_sigterm: self.watchdog.got_sigterm.is_some() || code(status) == 128 + SIGTERM as u8,
         })
+    }
+
+    /// Then what it has started in the background is meant to stay.
+    fn has_exited_by_itself(&self, status: ExitStatus) -> bool {
+        // So does a script end whose step was killed.
+        let tells_of_signal = |code| Signal::try_from(code - 128).is_ok();
+        status.code().is_some_and(|code| !tells_of_signal(code))
+            && self.verdict == Verdict::Fine
+            && self.kill_at.is_none()
+            && !self.is_told_to_stop
+            && self.watchdog.got_sigterm.is_none()
     }
 
     fn follow_lease(&mut self) {
@@ -244,6 +278,7 @@ impl Group<'_> {
 
     fn kill(&mut self) {
         self.child.signal(SIGKILL);
+        self.rules.mark.kill();
         if self.killed_for().is_none() {
             self.kill_at = Some(Instant::now());
         }

@@ -39,6 +39,8 @@ pub fn start(job_control: bool) -> std::io::Result<()> {
         taken.remove(SIGHUP);
     }
     taken.thread_block()?;
+    // Our parent may have left it blocked, and we would never hear that a command has ended.
+    SigSet::from(Signal::SIGCHLD).thread_unblock()?;
     let take = move || {
         let mut awake_until = Instant::now();
         while let Ok(signal) = taken.wait() {

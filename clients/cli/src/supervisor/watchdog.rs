@@ -1,8 +1,7 @@
 //! A process beside each command that ends its group when the supervisor cannot, being dead, stopped or stuck.
 //!
 //! Its standard input is a socket. The supervisor writes deadlines to it, and its death closes it. The watchdog is in a
-//! process group of its own and blocks all signals. It also tells of each SIGTERM that it gets: whoever sends it one is
-//! signalling all our processes, as systemd does, so the command has got one, too.
+//! process group of its own and blocks all signals.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -18,12 +17,13 @@ use tokio::io::AsyncReadExt;
 use super::children::Child;
 use super::lease::{STEP, now};
 use super::program;
+use super::strays::Mark;
 use super::terminal::Terminal;
+use super::witness::Witness;
 use crate::exit::Failure;
 
 /// What a watchdog says, a byte each.
 const READY: u8 = b'r';
-const GOT_SIGTERM: u8 = b't';
 const DEADLINE_PASSED: u8 = b'd';
 
 /// From SIGTERM to SIGKILL for a command without a lease whose supervisor has died.
@@ -34,9 +34,10 @@ const JITTER: Duration = Duration::from_millis(2);
 /// The supervisor's side. Dropping it ends the watchdog, and leaves the command alone.
 pub(super) struct Watchdog {
     process: Child,
+    witness: Witness,
     socket: UnixStream,
     deadline: Duration,
-    /// When it last told of a SIGTERM.
+    /// When the witness was found to have got SIGTERM.
     pub got_sigterm: Option<Instant>,
     /// It has killed the group because the deadline passed.
     pub has_struck: bool,
@@ -44,18 +45,20 @@ pub(super) struct Watchdog {
 
 impl Watchdog {
     /// Start one for a process group, and wait until it watches.
-    pub async fn start(group: Pid) -> io::Result<Self> {
+    pub async fn start(group: Pid, mark: Mark) -> io::Result<Self> {
+        let witness = Witness::spawn(group)?;
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let mut command = std::process::Command::new(program::running());
         // Not by our name: `pkill coracle` shall miss it.
         command.arg0("supervisor").args(["__watchdog", &getpgrp().to_string(), &group.to_string()]);
-        command.stdin(OwnedFd::from(theirs));
+        command.arg(mark.0.to_string()).stdin(OwnedFd::from(theirs)).stdout(witness.lifeline()?);
         // It inherits the mask, and so bears signals from its first moment.
-        let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+        let blocked = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
         let process = Child::spawn(command);
-        mask.thread_set_mask()?;
-        let watchdog = Self {
+        blocked.thread_set_mask()?;
+        let mut watchdog = Self {
+            witness,
             process: process?,
             socket,
             deadline: Duration::ZERO,
@@ -63,6 +66,7 @@ impl Watchdog {
             has_struck: false,
         };
         tokio::net::UnixStream::from_std(watchdog.socket.try_clone()?)?.read_u8().await?;
+        watchdog.witness.started().await;
         Ok(watchdog)
     }
 
@@ -74,14 +78,17 @@ impl Watchdog {
         }
     }
 
-    /// Take in what it has said. Answers whether it is still there.
+    /// Take in what has happened. Answers false if it or the witness has been killed.
     pub fn listen(&mut self) -> bool {
+        if self.witness.has_died_of(SIGTERM) {
+            self.got_sigterm.get_or_insert_with(Instant::now);
+        }
         loop {
-            let mut said = [0];
-            match self.socket.read_exact(&mut said) {
-                Ok(()) if said == [GOT_SIGTERM] => self.got_sigterm = Some(Instant::now()),
+            match self.socket.read_exact(&mut [0]) {
                 Ok(()) => self.has_struck = true,
-                Err(error) => return error.kind() == ErrorKind::WouldBlock,
+                Err(error) => {
+                    return error.kind() == ErrorKind::WouldBlock && !self.witness.has_died_of(SIGKILL);
+                }
             }
         }
     }
@@ -93,7 +100,7 @@ impl Drop for Watchdog {
     }
 }
 
-/// `__watchdog OWNER GROUP`
+/// `__watchdog OWNER GROUP MARK`
 #[derive(Debug, clap::Parser)]
 pub struct Args {
     /// The process group of the supervisor, to which the terminal goes back.
@@ -101,6 +108,8 @@ pub struct Args {
     /// The process group of the command. 0 and 1 would mean others to kill(2).
     #[arg(value_parser = clap::value_parser!(i32).range(2..))]
     group: i32,
+    /// What the steps that have left the group are known by.
+    mark: u128,
 }
 
 /// Be the watchdog.
@@ -112,17 +121,15 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     terminal.iter_mut().for_each(Terminal::note_modes);
     let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     socket.write_all(&[READY])?;
-    let mut witness = socket.try_clone()?;
-    std::thread::Builder::new().spawn(move || {
-        while SigSet::from(SIGTERM).wait().is_ok() && witness.write_all(&[GOT_SIGTERM]).is_ok() {}
-    })?;
 
     let is_leased = watch(&mut socket);
     let _ = killpg(group, if is_leased { SIGKILL } else { SIGTERM });
     if let Some(terminal) = &mut terminal {
         terminal.take_back();
     }
-    if !is_leased {
+    if is_leased {
+        Mark(args.mark).kill_all();
+    } else {
         let _ = killpg(group, SIGCONT);
         let end = now() + ORPHANED;
         while now() < end && killpg(group, None).is_ok() {

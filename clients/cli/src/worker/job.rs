@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coracle_client::api::Code;
 use coracle_client::{Job, LossReason, Nack, Queue};
 use tokio::sync::watch;
 
@@ -26,21 +27,26 @@ pub async fn work_on(
     work: &Work,
     mut orders: watch::Receiver<Order>,
 ) -> Result<(), Failure> {
-    let (nack, result) = match run(queue, &job, work, &mut orders).await {
-        Err(failure) => (Some(uncounted("the command could not be started")), Err(failure)),
-        Ok(end) if end.never_ran => {
-            (Some(uncounted("the command could not be started")), Err(Failure::Exit(end.code())))
+    let end = match run(queue, &job, work, &mut orders).await {
+        Ok(end) => end,
+        Err(failure) => {
+            settle(queue, &job, Some(&uncounted("the command could not be started")), &mut orders).await;
+            return Err(failure);
         }
-        Ok(end) if end.code() == 0 => (None, Ok(())),
-        Ok(end) if end.is_lost => {
+    };
+    let nack = match end.code() {
+        0 => None,
+        _ if end.is_lost => {
             let reason = tokio::time::timeout(DOUBT, job.lost()).await.unwrap_or(LossReason::OutOfTime);
             say!("coracle: delivery lost, killing the command: {reason} message={}", job.message().id);
             return Ok(());
         }
-        Ok(end) => (Some(after_failure(end, work, &mut orders).await), Ok(())),
+        _ => Some(after_failure(end, work, &mut orders).await),
     };
-    settle(queue, &job, nack.as_ref(), &mut orders).await;
-    result
+    if settle(queue, &job, nack.as_ref(), &mut orders).await == Some(Code::ReceiptStale) {
+        end.kill_leftovers();
+    }
+    Ok(())
 }
 
 async fn run(
@@ -91,7 +97,13 @@ async fn stopped(orders: &mut watch::Receiver<Order>) {
 }
 
 /// Give the message back, or without a `nack` acknowledge it. That is tried for as long as the delivery is ours.
-async fn settle(queue: &Queue, job: &Job, nack: Option<&Nack>, orders: &mut watch::Receiver<Order>) {
+/// Answers the code with which it was refused.
+async fn settle(
+    queue: &Queue,
+    job: &Job,
+    nack: Option<&Nack>,
+    orders: &mut watch::Receiver<Order>,
+) -> Option<Code> {
     let settled = patiently(|| async {
         let receipts = vec![job.receipt().to_owned()];
         match nack {
@@ -110,7 +122,9 @@ async fn settle(queue: &Queue, job: &Job, nack: Option<&Nack>, orders: &mut watc
     tokio::select! {
         settled = settled => if let Err(error) = settled {
             say!("coracle: {error} message={id}");
+            return error.code();
         },
         () = given_up => say!("coracle: no node answered in time message={id}"),
     }
+    None
 }
