@@ -108,10 +108,13 @@ async fn who_left_while_the_node_was_paused_is_granted_nothing() {
     node.pause();
     // A signal takes a moment.
     while node.http().get("/livez").patience(Duration::from_millis(300)).send().await.is_ok() {}
-    for behind in ["", "\r\n", PIPELINED] {
-        drop(post(&cluster, "/v1/locks/l/acquire?ttl=1h", behind).await);
+    let callers = [("/v1/locks/plain", ""), ("/v1/locks/stray", "\r\n"), ("/v1/locks/piped", PIPELINED)];
+    for (lock, behind) in callers {
+        drop(post(&cluster, &format!("{lock}/acquire?ttl=1h"), behind).await);
     }
     node.resume();
     node.http().put("/v1/kv/later", "").expect(201).await;
-    becomes(node.http(), "/v1/locks/l", 404).await;
+    for (lock, _) in callers {
+        becomes(node.http(), lock, 404).await;
+    }
 }

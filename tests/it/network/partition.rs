@@ -104,7 +104,8 @@ async fn behind_one_url(is_secure: bool) {
     let mut frames = watcher.watch("/v1/events").await;
     wired.cut_off(alone).await;
     nodes[leader].http().put("/v1/kv/clock?ttl=10s", "").expect(201).await;
-    while frames.next_within(PATIENCE).await.is_some() {}
+    frames.until("bye", PATIENCE).await;
+    assert_eq!(frames.next_within(PATIENCE).await, None);
     // As a balancer does when a node is not ready.
     balancer.turn_to(nodes[leader].address());
     becomes(&watcher, "/readyz", 200).await;
