@@ -55,10 +55,13 @@ pub async fn run(node: Arc<Inner>) {
         tokio::time::sleep(PAUSE).await;
         (alone, leaderless) = if reaches_leader(&node).await {
             (Duration::ZERO, Duration::ZERO)
-        } else if node.reaches_majority().await {
+        } else if !node.reaches_majority().await {
+            (alone + before.elapsed().min(STEP), Duration::ZERO)
+        } else if node.leader().is_none() {
             (Duration::ZERO, leaderless + before.elapsed().min(STEP))
         } else {
-            (alone + before.elapsed().min(STEP), Duration::ZERO)
+            // All are there, and only slow: callers that are sent away would come back as more work.
+            (Duration::ZERO, leaderless)
         };
         let is_cut_off = alone >= ALONE || leaderless >= LEADERLESS;
         node.contact.is_cut_off.store(is_cut_off, Ordering::Release);
