@@ -51,7 +51,7 @@ impl Service {
         // Only by POST does a caller take what others may want.
         let link = (method == Method::POST).then(|| peer.link.clone());
         let has_left = |link: &Weak<Link>| link.upgrade().is_none_or(|link| link.was_closed());
-        if link.as_ref().is_some_and(has_left) && !frees(&method, request.uri().path()) {
+        if link.as_ref().is_some_and(|link| takes(request.uri().path()) && has_left(link)) {
             return Err(Gone);
         }
         let admitted = edge.admit(|| frees(&method, request.uri().path()));
@@ -152,6 +152,13 @@ fn frees(method: &Method, path: &str) -> bool {
         || path.ends_with("/ack")
         || path.ends_with("/nack")
         || matches!(path, "/livez" | "/readyz" | "/metrics" | "/version" | "/v1/cluster")
+}
+
+/// What would stand in the way of others is not done for a caller that has left. Other changes are: some callers send
+/// them and close.
+fn takes(path: &str) -> bool {
+    path == "/v1/locks"
+        || ["/acquire", "/campaign", "/receive", "/enter"].iter().any(|verb| path.ends_with(verb))
 }
 
 /// Requests that no handler shall see: for hosts that are not ours, from other sites, ambiguous in their framing.

@@ -37,6 +37,7 @@ pub struct Link {
     multiplexed: bool,
     probing: Mutex<Probing>,
     is_probed: AtomicBool,
+    is_new: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -50,15 +51,25 @@ struct Probing {
 impl Link {
     pub fn new(stream: Stream, multiplexed: bool) -> Arc<Self> {
         let (stream, is_probed) = (Mutex::new(stream), AtomicBool::new(false));
-        Arc::new(Self { stream, multiplexed, probing: Mutex::default(), is_probed })
+        Arc::new(Self {
+            stream,
+            multiplexed,
+            probing: Mutex::default(),
+            is_probed,
+            is_new: AtomicBool::new(true),
+        })
     }
 
     pub fn stream(&self) -> MutexGuard<'_, Stream> {
         self.stream.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the runtime has heard that the other end has closed. Costs no system call.
+    /// Whether the runtime has heard that the other end has closed. Costs a system call only the first time: tokio reads
+    /// from a new connection before it has heard anything of it.
     pub fn was_closed(&self) -> bool {
+        if self.is_new.swap(false, Ordering::Relaxed) {
+            return self.is_closed();
+        }
         let ready = self.stream().tcp().ready(Interest::READABLE).now_or_never();
         matches!(ready, Some(Ok(ready)) if ready.is_read_closed())
     }
