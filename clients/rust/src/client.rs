@@ -332,7 +332,6 @@ impl Builder {
     /// # Errors
     /// A URL is malformed, there is none, or the TLS files cannot be used.
     pub fn build(self) -> Result<Coracle, Error> {
-        let last_calls = Arc::new(LastCalls::new(self.clone()));
         if self.endpoints.is_empty() {
             return Err(Error::Invalid("at least one endpoint is needed".to_owned()));
         }
@@ -349,7 +348,7 @@ impl Builder {
         Ok(Coracle {
             transport: Arc::new(transport),
             under_way: Arc::default(),
-            last_calls,
+            last_calls: Arc::default(),
             deadline: self.deadline,
         })
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use coracle_api::{Code, Receipts, SessionId, SettledMany, Span};
+use coracle_api::{Code, Effect, Receipts, SessionId, SettledMany, Span};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 
@@ -70,6 +70,22 @@ impl Inbox {
         self.client.ask(call.json(&Receipts { receipts })?).await
     }
 
+    /// One round of attempts to renew a delivery that lasts for `visibility`.
+    pub(crate) async fn keep(
+        &self,
+        receipt: &str,
+        asked: Option<Duration>,
+        visibility: Duration,
+    ) -> Result<SettledMany, Error> {
+        // A renewal that is repeated does no harm, so it needs no key.
+        let call = Call::new(Method::POST, format!("{}/renew", self.path))
+            .query_some("visibility", asked.map(Span::from))
+            .json(&Receipts { receipts: vec![receipt.to_owned()] })?;
+        let transport = &self.client.transport;
+        let answer = transport.hedged(&call, visibility, transport.attempt_timeout).await?;
+        answer.map_err(|failure| failure.into_error(Effect::Unknown))?.json()
+    }
+
     /// An errand that acknowledges deliveries.
     pub(crate) fn ack_later(&self, receipts: Vec<String>) -> Option<Errand> {
         self.errand(self.change("ack"), receipts)
@@ -93,7 +109,7 @@ impl Inbox {
         &self,
         terms: &Terms,
         mut acks: Vec<String>,
-        unseen: impl Fn(&T) + Clone + Send + 'static,
+        unseen: impl Fn(&T) + Clone + Send + Sync + 'static,
     ) -> Result<(T, Moment), Error> {
         let end = Instant::now().checked_add(terms.wait);
         loop {

@@ -320,7 +320,7 @@ enum Renewal {
 }
 
 async fn renew(shared: &Shared, news: News, timeout: Duration) -> Result<InstanceRenewed, Renewal> {
-    match shared.client.transport.once(&shared.renew_call(news), timeout).await {
+    match shared.client.transport.hedged(&shared.renew_call(news), shared.ttl, timeout).await {
         Ok(Ok(answer)) => answer.json().map_err(|_| Renewal::Failed),
         Ok(Err(Failure::Problem { problem, .. })) => Err(match problem.code {
             Code::InstanceReplaced => Renewal::Ended(RegistrationEnd::Replaced),

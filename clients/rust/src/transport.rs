@@ -1,6 +1,7 @@
 //! The path of a call to some node and back: endpoints, attempts, retries, deadline.
 
 mod failure;
+mod hedge;
 mod route;
 
 use std::borrow::Cow;
@@ -75,6 +76,16 @@ impl Answer {
 }
 
 impl Transport {
+    /// The same settings and the same node, over connections of its own.
+    pub(crate) fn apart(&self) -> Self {
+        Self {
+            routes: self.routes.apart(),
+            bearer: self.bearer.clone(),
+            forgotten: self.forgotten.load(Ordering::Relaxed).into(),
+            ..*self
+        }
+    }
+
     /// Make a call, again and elsewhere as often as it takes, until `deadline` has passed.
     pub(crate) async fn send(&self, call: &Call, deadline: Duration) -> Result<Answer, Error> {
         let waits_until = Instant::now() + call.wait;
@@ -148,11 +159,7 @@ impl Transport {
     }
 
     /// Make a call once, on the route in use, which is left if it fails.
-    pub(crate) async fn once(
-        &self,
-        call: &Call,
-        timeout: Duration,
-    ) -> Result<Result<Answer, Failure>, Error> {
+    async fn once(&self, call: &Call, timeout: Duration) -> Result<Result<Answer, Failure>, Error> {
         let (route, request) = self.request(call)?;
         let sent = Moment::now();
         let exchange = async {

@@ -6,8 +6,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::Coracle;
 use crate::call::Call;
-use crate::{Builder, Coracle};
 
 /// How long all errands of a client together may hold up the end of a runtime.
 const ALLOWED: Duration = Duration::from_secs(1);
@@ -15,18 +15,13 @@ const ALLOWED: Duration = Duration::from_secs(1);
 /// A call so long after that time belongs to the end of another runtime.
 const APART: Duration = Duration::from_secs(1);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct LastCalls {
-    settings: Builder,
     /// When the allowed time is over.
     end: Mutex<Option<Instant>>,
 }
 
 impl LastCalls {
-    pub fn new(settings: Builder) -> Self {
-        Self { settings, end: Mutex::new(None) }
-    }
-
     /// Make a call of `client`, best effort. Blocks.
     pub(super) fn make(&self, client: &Coracle, call: &Call) {
         let left = self.time_left();
@@ -35,9 +30,7 @@ impl LastCalls {
         }
         let send = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-            let fresh = self.settings.clone().deadline(left).build().ok()?;
-            fresh.transport.routes.go_to(client.transport.routes.in_use());
-            let answer = runtime.block_on(fresh.send(call.clone()));
+            let answer = runtime.block_on(client.transport.apart().send(call, left));
             // The look-up of a name may still block a thread.
             runtime.shutdown_background();
             answer.ok()

@@ -1,8 +1,8 @@
 //! Calls that can be undone only with their answer: it has the id of the session, the generation, the receipts.
 
+use std::pin::Pin;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ pub(crate) async fn send_or_undo(
     client: &Coracle,
     call: Call,
     linger: Duration,
-    undo: impl FnOnce(&Answer) -> Option<Errand> + Send + 'static,
+    undo: impl FnOnce(&Answer) -> Option<Errand> + Send + Sync + 'static,
 ) -> Result<Answer, Error> {
     let end = Instant::now() + linger.min(client.transport.attempt_timeout);
     let mut unanswered = Unanswered { client, call: &call, end, runtime: Handle::current(), rest: None };
@@ -32,14 +32,16 @@ pub(crate) async fn send_or_undo(
     result
 }
 
-type Undo = Box<dyn FnOnce(&Answer) -> Option<Errand> + Send>;
+// Both are `Sync`, so that the futures of public functions are.
+type Sending = Pin<Box<dyn Future<Output = Result<Answer, Error>> + Send + Sync>>;
+type Undo = Box<dyn FnOnce(&Answer) -> Option<Errand> + Send + Sync>;
 
 struct Unanswered<'a> {
     client: &'a Coracle,
     call: &'a Call,
     end: Instant,
     runtime: Handle,
-    rest: Option<(BoxFuture<'static, Result<Answer, Error>>, Undo)>,
+    rest: Option<(Sending, Undo)>,
 }
 
 impl Drop for Unanswered<'_> {

@@ -23,7 +23,6 @@ pub(super) async fn keep(shared: &Shared, mut due: Moment) -> LossReason {
         if valid_until.has_come() {
             return LossReason::OutOfTime;
         }
-        // Short enough that another node gets its chance before the end.
         let timeout = shared.client.transport.attempt_timeout.min(third).min(valid_until.left());
         // The attempt ends by its own timer, unless the machine sleeps meanwhile.
         let renewal = clock::before(Moment::now() + timeout + TICK, renew(shared, timeout)).await;
@@ -56,16 +55,16 @@ async fn renew(shared: &Shared, timeout: Duration) -> Result<(Answer, SessionRen
         Some(_) => call.json(&SessionRenew { progress: progress.clone(), meta: None }),
         None => Ok(call),
     };
-    let answer: Answer =
-        match shared.client.transport.once(&call.map_err(|_| Renewal::Failed)?, timeout).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(Failure::Problem { problem, .. }))
-                if matches!(problem.code, Code::SessionExpired | Code::SessionNotFound) =>
-            {
-                return Err(Renewal::Gone);
-            }
-            _ => return Err(Renewal::Failed),
-        };
+    let call = call.map_err(|_| Renewal::Failed)?;
+    let answer = match shared.client.transport.hedged(&call, shared.ttl, timeout).await {
+        Ok(Ok(answer)) => answer,
+        Ok(Err(Failure::Problem { problem, .. }))
+            if matches!(problem.code, Code::SessionExpired | Code::SessionNotFound) =>
+        {
+            return Err(Renewal::Gone);
+        }
+        _ => return Err(Renewal::Failed),
+    };
     let renewed = answer.json().map_err(|_| Renewal::Failed)?;
     let mut told = shared.progress.lock().unwrap_or_else(PoisonError::into_inner);
     if *told == progress {

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::Queue;
+use crate::backoff::Backoff;
 use crate::clock::{self, Moment};
 use crate::inbox::Batch;
 use crate::{Error, LossReason, Nack};
@@ -143,18 +144,20 @@ async fn keep(
     renewed: watch::Sender<Moment>,
 ) -> LossReason {
     let (mut due, mut until) = (since + visibility / 3, since + visibility);
+    let (inbox, mut backoff) = (queue.inbox(), Backoff::default());
     loop {
         clock::sleep_until(due.min(until)).await;
         let asked_at = Moment::now();
-        match clock::before(until, queue.renew(vec![receipt.clone()], asked)).await {
+        match clock::before(until, inbox.keep(&receipt, asked, visibility)).await {
             Some(Ok(settled)) if settled.items.first().is_some_and(|item| item.ok) => {
                 visibility = settled.visibility.map_or(visibility, Span::as_duration);
                 (due, until) = (asked_at + visibility / 3, asked_at + visibility);
                 renewed.send_replace(until);
+                backoff.reset();
             }
             Some(Ok(_)) => return LossReason::Expired,
             Some(Err(error)) if error.code() == Some(Code::ReceiptStale) => return LossReason::Expired,
-            Some(Err(_)) => due = Moment::now() + visibility / 12,
+            Some(Err(_)) => due = Moment::now() + backoff.next().min(visibility / 12),
             None => return LossReason::OutOfTime,
         }
     }

@@ -46,12 +46,11 @@ impl Routes {
         self.current().route
     }
 
-    /// Go on where another client with the same endpoints is.
-    pub(crate) fn go_to(&self, route: Route) {
-        let mut current = self.current();
-        if current.route != route {
-            *current = Current { route, ..Current::default() };
-        }
+    /// The same route, without its connections.
+    pub(super) fn apart(&self) -> Self {
+        let apart = Self::new(self.endpoints.clone(), self.tls.clone(), self.connect_timeout);
+        apart.current().route = self.in_use();
+        apart
     }
 
     /// The route in use, and its connections for this kind of call.

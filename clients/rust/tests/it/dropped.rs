@@ -115,3 +115,29 @@ async fn what_only_the_answer_names_is_given_back_when_that_comes() {
     assert!(client.queue("q").receive().into_future().now_or_never().is_none());
     assert_eq!(request(&server, "/nack?delay=0s&count=false").await.body, br#"{"receipts":["r"]}"#);
 }
+
+#[tokio::test]
+async fn one_step_of_a_wait_without_the_name_makes_the_release_nameless() {
+    for old_step in [Some(0), Some(1), Some(2), None] {
+        let mut steps = 0..;
+        let (server, client) = start(move |request| {
+            let step = request.target.contains("/acquire").then(|| steps.next())?;
+            let waiting = format!(r#"{{"session":"{ID}","position":1,"blockers":[],"valid_for":"10m"}}"#);
+            let reply = if step < Some(2) { Reply::json(202, waiting) } else { granted(request) };
+            Some(if step == old_step { reply } else { reply.header(NAME, request.header(NAME).unwrap()) })
+        })
+        .await;
+        client.lock("x").wait(Duration::MAX).acquire().await.unwrap().release().await.unwrap();
+        let (first, release) = (request(&server, "/acquire").await, request(&server, "token=811").await);
+        assert_eq!(release.header(NAME), first.header(NAME).filter(|_| old_step.is_none()), "{old_step:?}");
+    }
+}
+
+#[tokio::test]
+async fn calls_that_can_be_undone_are_send_and_sync() {
+    fn shareable(_: impl Future + Send + Sync) {}
+    let (_server, client) = start(|_| None).await;
+    shareable(client.session().open());
+    shareable(client.lock("x").acquire());
+    shareable(client.service("s").register(Instance::new("h", 80)));
+}

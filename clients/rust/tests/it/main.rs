@@ -7,6 +7,7 @@ mod dropped;
 mod fake;
 mod groups;
 mod locks;
+mod renewals;
 mod retry;
 mod services;
 mod sessions;

@@ -10,7 +10,7 @@ use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 
-use crate::fake::{Reply, serve};
+use crate::fake::{Fake, Reply, serve, until};
 
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -108,4 +108,20 @@ async fn certificates_both_ways() {
     ] {
         assert!(matches!(connect(unusable), Err(Error::Tls(_))));
     }
+}
+
+/// Programs delete such files after reading them, or give up the right to read them.
+#[test]
+fn the_end_of_a_runtime_needs_no_files() {
+    let runtime = || tokio::runtime::Runtime::new().unwrap();
+    let (of_server, of_client) = (runtime(), runtime());
+    let session = format!(r#"{{"id":"{}","ttl":"10m","valid_for":"10m","revision":1}}"#, crate::sessions::ID);
+    let server = of_server.block_on(Fake::start(move |_| Reply::json(200, &session)));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, Authority::new().certificate.pem()).unwrap();
+    let tls = TlsOptions { ca_file: Some(file.path().into()), ..TlsOptions::default() };
+    let client = Coracle::builder().endpoints([&server.url]).tls(tls).build().unwrap();
+    let session = of_client.block_on(client.session().open()).unwrap();
+    drop((file, of_client, session));
+    of_server.block_on(until("it is closed", || server.seen().iter().any(|seen| seen.method == "DELETE")));
 }
