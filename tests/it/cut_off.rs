@@ -88,3 +88,27 @@ async fn cut_off(leader: bool) {
     .await;
     cluster.converged().await;
 }
+
+/// The time that a session has left is needed to reach another node.
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_are_refused_before_their_deadline() {
+    let mut cluster = Cluster::start_with(3, &["--request-timeout", "1m"]).await;
+    let alone = cluster.follower().await;
+    let http = cluster.nodes[alone].http().clone();
+    let session = http.post("/v1/locks/l/acquire?ttl=5m", "").expect(200).await.member("session");
+    http.put("/v1/services/s/instances/a?ttl=5m", r#"{"address":"h"}"#).expect(201).await;
+    for other in [1, 2] {
+        cluster.nodes[(alone + other) % 3].pause();
+    }
+    let renewals = [
+        format!("/v1/sessions/{session}/renew"),
+        format!("/v1/sessions/{session}/hold"),
+        format!("/v1/locks/l/renew?session={session}"),
+        "/v1/services/s/instances/a/renew".to_owned(),
+    ];
+    let renewals = renewals.map(|path| http.post(&path, "").patience(Duration::from_secs(30)).send());
+    for reply in futures::future::join_all(renewals).await {
+        let reply = reply.unwrap();
+        assert!(matches!(reply.status, 503 | 504), "{reply:?}");
+    }
+}

@@ -310,12 +310,28 @@ impl Node {
         self.0.contact.cut_off.notified()
     }
 
+    /// Give up a step of a renewal when this node is found to be cut off: the time that the session has left is better spent
+    /// at another node. Not for a step that writes, whose effect would be unknown.
+    ///
+    /// # Errors
+    /// [`Circumstance::NoLeader`], or that of the step.
+    pub async fn unless_cut_off<T, E: From<Circumstance>>(
+        &self,
+        step: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        tokio::select! {
+            biased;
+            done = step => done,
+            () = self.cut_off() => Err(Circumstance::NoLeader.into()),
+        }
+    }
+
     /// Renew a session: answers the time it is good for, counted from when the renewal arrived here.
     ///
     /// # Errors
     /// [`RenewError::Expired`] for good; a circumstance if nobody could be asked.
     pub async fn renew(&self, session: SessionId, deadline: Instant) -> Result<Duration, RenewError> {
-        match self.0.ask_leader(Ask::Renew(session), deadline).await {
+        match self.unless_cut_off(self.0.ask_leader(Ask::Renew(session), deadline)).await {
             Ok(Answer::Renewed(ttl)) => Ok(Duration::from_millis(ttl.0)),
             Ok(Answer::SessionExpired) => Err(RenewError::Expired),
             Ok(_) => Err(RenewError::Circumstance(Circumstance::NoLeader)),

@@ -92,9 +92,9 @@ pub async fn renew(
     // What it holds is told as it is, also by a node that is behind. A leader that renews has caught up.
     let leads = || app.node.leader() == Some(app.node.id());
     let led = leads();
-    let caught_up = async { if led { Ok(()) } else { app.barrier(deadline).await } };
+    let caught_up = async { if led { Ok(()) } else { app.node.unless_cut_off(app.barrier(deadline)).await } };
     let (renewal, mut caught_up) = tokio::join!(app.node.renew(id, deadline), caught_up);
-    if led && !leads() {
+    if renewal.is_ok() && led && !leads() {
         // It was another who renewed.
         caught_up = app.barrier(deadline).await;
     }
@@ -134,7 +134,7 @@ pub async fn hold(
     place: Admitted,
 ) -> Result<Done<Stream<Kept>>, Fault> {
     // The session may have been opened through another node a moment ago.
-    app.barrier(caller.deadline).await?;
+    app.node.unless_cut_off(app.barrier(caller.deadline)).await?;
     let known = app.node.read(|store| store.session(id).map(|session| session.ttl.0));
     let valid_for = app.node.renew(id, caller.deadline).await.map_err(|error| match error {
         RenewError::Expired => session_expired(id),

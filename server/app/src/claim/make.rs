@@ -113,7 +113,7 @@ impl App {
         token: impl Fn(&Store) -> Option<Revision>,
         (code, otherwise): (Code, &str),
     ) -> Result<Done<Renewed>, Fault> {
-        self.barrier(caller.deadline).await?;
+        self.node.unless_cut_off(self.barrier(caller.deadline)).await?;
         let (held, is_alive, revision) =
             self.node.read(|store| (token(store), store.session(session).is_some(), store.revision()));
         let is_asked = |store: &Store| store.askers(&stake).iter().any(|asker| asker.claim == caller.claim);

@@ -25,7 +25,7 @@ pub async fn renew(app: &App, caller: Caller, named: &Named, news: News) -> Resu
         let valid_for = app.node.renew(known?, deadline).await.ok()?;
         Some((known?, valid_for))
     };
-    let (found, early) = tokio::join!(find(app, named, deadline), early);
+    let (found, early) = tokio::join!(app.node.unless_cut_off(find(app, named, deadline)), early);
     let (mut instance, mut revision) = found?;
     if !caller.guards.is_empty() || says(&instance, &news) {
         let done = change(app, caller, Operation::Renew(named.clone(), news)).await?;
