@@ -288,6 +288,7 @@ idempotency_key_expired 410 after_reread unknown
 reply_forgotten 410 after_reread unknown
 disk_full 507 after_change none
 set_by_flags 409 after_change none
+claim_ended 410 after_reread none
 ";
 
     #[test]
