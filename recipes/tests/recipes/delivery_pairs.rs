@@ -117,7 +117,7 @@ fn a_message_is_with_one_receiver_or_done() {
                 let story = format!("{name}: {event:?} of {order:?}, with {with:?}");
                 match event {
                     GivenUp => {
-                        assert_eq!(is_first(&mut driver, Action::One(ours.give_back.encode())), !is_decided)
+                        assert_eq!(is_first(&mut driver, Action::One(ours.give_back.encode())), !is_decided);
                     }
                     Repeated => assert_eq!(is_first(&mut driver, Action::Noop), !is_decided),
                     Renewed => assert!(driver.run(&ours.renew).is_ok(), "{story}"),
