@@ -102,14 +102,18 @@ impl Call {
         self.wait = left;
     }
 
+    /// The path without its query.
+    pub(crate) fn bare_path(&self) -> &str {
+        self.path.split('?').next().unwrap_or_default()
+    }
+
     pub(crate) fn is_read(&self) -> bool {
         self.method == Method::GET || self.method == Method::HEAD
     }
 
     /// Whether it keeps a session, a registration or a delivery alive.
     pub(crate) fn is_renewal(&self) -> bool {
-        self.method == Method::POST
-            && self.path.split('?').next().is_some_and(|path| path.ends_with("/renew"))
+        self.method == Method::POST && self.bare_path().ends_with("/renew")
     }
 
     /// Whether any number of attempts has the effect of one.

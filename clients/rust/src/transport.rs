@@ -187,7 +187,7 @@ impl Transport {
     fn request(&self, call: &Call) -> Result<(Route, reqwest::RequestBuilder), Error> {
         let (route, http) = self.routes.take(call)?;
         let base = self.routes.endpoint(route);
-        if steps(&call.path) {
+        if steps(call.bare_path()) {
             return Err(Error::Invalid(
                 "nothing is named . or ..: in a URL they are steps within the path".into(),
             ));
@@ -211,7 +211,6 @@ impl Transport {
 
 /// Whether a path has a segment that is taken out of a URL, with the one before it or alone: then it means something else.
 fn steps(path: &str) -> bool {
-    let path = path.split('?').next().unwrap_or_default();
     path.split('/').any(|segment| matches!(segment, "." | ".."))
 }
 

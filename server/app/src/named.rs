@@ -41,14 +41,19 @@ impl App {
     /// # Errors
     /// Not all are.
     pub async fn needs(&self, level: Level, deadline: Instant) -> Result<(), Fault> {
-        let is_there = || self.node.read(Store::level) >= level;
-        if !is_there() {
-            self.barrier(deadline).await?;
-            if !is_there() {
-                let detail = "not before every member of the cluster is of this version";
-                return Err(Fault::new(Code::NotImplemented, detail));
-            }
+        if self.has_level(level, deadline).await? {
+            return Ok(());
         }
-        Ok(())
+        Err(Fault::new(Code::NotImplemented, "not before every member of the cluster is of this version"))
+    }
+
+    /// Whether the log has reached a level. A no is never of the past.
+    pub(crate) async fn has_level(&self, level: Level, deadline: Instant) -> Result<bool, Fault> {
+        let is_there = || self.node.read(Store::level) >= level;
+        if is_there() {
+            return Ok(true);
+        }
+        Box::pin(self.barrier(deadline)).await?;
+        Ok(is_there())
     }
 }

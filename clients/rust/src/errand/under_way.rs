@@ -27,14 +27,14 @@ pub(super) struct Mark {
 
 impl UnderWay {
     pub(super) fn mark(self: &Arc<Self>, call: &Call) -> Mark {
-        let (path, number) = (path(call).to_owned(), self.next.fetch_add(1, Ordering::Relaxed));
+        let (path, number) = (call.bare_path().to_owned(), self.next.fetch_add(1, Ordering::Relaxed));
         self.marks().entry(path.clone()).or_default().insert(number, watch::Sender::new(()));
         Mark { all: Arc::clone(self), path, number }
     }
 
     fn like(&self, call: &Call) -> Vec<watch::Receiver<()>> {
         self.marks()
-            .get(path(call))
+            .get(call.bare_path())
             .into_iter()
             .flat_map(BTreeMap::values)
             .map(watch::Sender::subscribe)
@@ -66,8 +66,4 @@ pub(crate) async fn wait_for_earlier(client: &Coracle, call: &Call) {
         }
     };
     let _ = tokio::time::timeout(client.transport.attempt_timeout.min(client.deadline()), all_over).await;
-}
-
-fn path(call: &Call) -> &str {
-    call.path.split('?').next().unwrap_or_default()
 }

@@ -38,13 +38,8 @@ impl App {
 
     /// A new request of the caller's claim; `None` while the log knows only sessions.
     pub(crate) async fn asker(&self, caller: &Caller) -> Result<Option<Asker>, Fault> {
-        if !self.knows_claims() {
-            Box::pin(self.barrier(caller.deadline)).await?;
-            if !self.knows_claims() {
-                return Ok(None);
-            }
-        }
-        Ok(Some(Asker { claim: caller.claim, request: Some(rand::random()) }))
+        let knows_claims = self.has_level(Level::THREE, caller.deadline).await?;
+        Ok(knows_claims.then(|| Asker { claim: caller.claim, request: Some(rand::random()) }))
     }
 
     /// Put an operation into the log: as a step of a claim, if there is an asker.
