@@ -10,7 +10,7 @@ use bytes::Bytes;
 use coracle_store::{Delta, Level, Loader, Program, Store};
 
 use crate::checkpoint::{self, Checkpoint, Checkpointer, Extent, Position, anew};
-use crate::files;
+use crate::files::{self, Dir};
 use crate::network;
 use crate::priority;
 use crate::snapshot::{self, Spool};
@@ -63,9 +63,11 @@ impl Disk {
         // First: what an earlier process has left there is given back.
         let spool = Spool::open(&data.join("snapshots")).map_err(|error| error.to_string())?;
         let state = data.join("state");
-        std::fs::create_dir_all(&state)
+        let files = files::current();
+        files
+            .create_dir_as(&state, Dir::Plain)
             .map_err(|error| format!("cannot create {}: {error}", state.display()))?;
-        let reserve = size(&state).map_or(0, |size| (size / RESERVE_PART).min(RESERVE));
+        let reserve = files.space(&state).map_or(0, |disk| (disk.size / RESERVE_PART).min(RESERVE));
         let options = checkpoint::Options { reserve_bytes: reserve, ..checkpoint::Options::default() };
         let (checkpoint, position) = Checkpoint::open(&state, options).map_err(|error| error.to_string())?;
         let store = if position.applied.is_some() {
@@ -236,11 +238,6 @@ impl Disk {
             thread.stop();
         }
     }
-}
-
-/// Bytes of the disk that a directory is on. Some file systems do not say.
-pub fn size(dir: &Path) -> Option<u64> {
-    rustix::fs::statvfs(dir).ok().map(|disk| disk.f_blocks * disk.f_frsize).filter(|bytes| *bytes > 0)
 }
 
 /// A snapshot as openraft hands it around: on its way out (and perhaps not spooled yet), or received.

@@ -1,12 +1,12 @@
 //! Who this data directory belongs to, and which builds may open it: checked at every start.
 
 use std::fmt::Write as _;
-use std::fs;
 use std::io;
 use std::path::Path;
 
 use coracle_store::Level;
 
+use crate::files;
 use crate::opening;
 use crate::types::{Member, NodeId};
 
@@ -48,7 +48,7 @@ impl Identity {
     /// If the file cannot be read, is damaged, or is of a newer format.
     pub fn read(data: &Path) -> Result<Option<Self>, String> {
         let path = data.join(FILE);
-        let text = match fs::read_to_string(&path) {
+        let text = match files::read_text(&*files::current(), &path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(format!("cannot read {}: {error}", path.display())),

@@ -9,6 +9,7 @@ use std::path::Path;
 use minicbor::bytes::ByteArray;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
+use crate::files;
 use crate::opening::{create_private, put};
 
 /// Its name in the data directory: 32 secret bytes, readable to the owner alone.
@@ -29,7 +30,7 @@ impl Key {
     /// As the file system says; if the file is no key.
     pub fn of(data: &Path) -> io::Result<Self> {
         let path = data.join(FILE);
-        let secret = match std::fs::read(&path) {
+        let secret = match files::read(&*files::current(), &path) {
             Ok(secret) => secret,
             Err(error) if error.kind() == io::ErrorKind::NotFound => draw(data)?.to_vec(),
             Err(error) => return Err(error),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use coracle_store::Program;
 
-use crate::disk::{self, Disk};
-use crate::files::Native;
+use crate::disk::Disk;
+use crate::files::{self, Dir, Open};
 use crate::identity::Identity;
 use crate::key;
 use crate::members::FOUNDERS;
@@ -24,13 +24,11 @@ pub fn identify(options: &Options) -> Result<Identity, StartError> {
         check_same(&identity, options)?;
         return Ok(identity);
     }
-    let foreign = |entry: &std::fs::DirEntry| !key::is_trace(&entry.file_name());
-    let entries = std::fs::read_dir(data).map_err(|error| StartError::Data(error.to_string()))?;
-    if let Some(entry) = entries.flatten().find(foreign) {
+    let names = files::current().list(data).map_err(|error| StartError::Data(error.to_string()))?;
+    if let Some(foreign) = names.iter().find(|name| !key::is_trace(name.as_ref())) {
         return Err(StartError::Data(format!(
-            "{} holds {} and no IDENTITY: not a Coracle data directory. Choose an empty one with --data.",
-            data.display(),
-            entry.file_name().display()
+            "{} holds {foreign} and no IDENTITY: not a Coracle data directory. Choose an empty one with --data.",
+            data.display()
         )));
     }
     let identity = match &options.start {
@@ -90,10 +88,10 @@ fn check_same(identity: &Identity, options: &Options) -> Result<(), StartError> 
 /// Leave a directory as empty as it was before a start that came to nothing.
 pub fn forget(data: &Path) {
     for file in ["IDENTITY", "HIGH-WATER", "PEERS"] {
-        let _ = std::fs::remove_file(data.join(file));
+        let _ = files::current().remove(&data.join(file));
     }
     for folder in ["log", "state", "snapshots"] {
-        let _ = std::fs::remove_dir_all(data.join(folder));
+        let _ = files::current().remove_dir(&data.join(folder));
     }
 }
 
@@ -166,28 +164,24 @@ fn found(members: &[Member], token: &str, own: &Member) -> Result<Identity, Star
 }
 
 pub fn create_private(data: &Path) -> std::io::Result<()> {
-    use std::os::unix::fs::DirBuilderExt;
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(data)
+    files::current().create_dir_as(data, Dir::Private)
 }
 
 /// Put a small file into a data directory, whole or not at all, readable to the owner alone.
 pub fn put(data: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
-    use std::io::Write as _;
-    use std::os::unix::fs::OpenOptionsExt;
-    let new = data.join(format!("{name}.new"));
-    let mut options = std::fs::OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(bytes)?;
+    let (files, new) = (files::current(), data.join(format!("{name}.new")));
+    let file = files.open_as(&new, Open::Private)?;
+    file.write_at(&[bytes], 0)?;
     file.sync_all()?;
-    std::fs::rename(&new, data.join(name))?;
-    std::fs::File::open(data)?.sync_all()
+    files.rename(&new, &data.join(name))?;
+    files.sync_dir(data)
 }
 
 /// Size of a log file where nobody says: the log always has two or three, which shall not be half of a small disk.
 fn segment_bytes(data: &Path) -> u64 {
     const PART: u64 = 32;
     const BLOCK: u64 = 4096;
-    let part = disk::size(data).map_or(u64::MAX, |size| size / PART);
+    let part = files::current().space(data).map_or(u64::MAX, |disk| disk.size / PART);
     part.clamp(4 << 20, 64 << 20) / BLOCK * BLOCK
 }
 
@@ -206,7 +200,7 @@ pub fn open(
     options.high_water = Some(data.join("HIGH-WATER"));
     let log = data.join("log");
     let (wal, recovered) =
-        Wal::open(Arc::new(Native), &log, options).map_err(|error| broken(error.to_string()))?;
+        Wal::open(files::current(), &log, options).map_err(|error| broken(error.to_string()))?;
     let (disk, store, position) = Disk::open(data, program).map_err(broken)?;
     if position.applied.is_some() && position.cluster != identity.cluster {
         return Err(broken(format!(

@@ -16,6 +16,7 @@ use openraft::raft::{
 use openraft::vote::RaftLeaderId;
 
 use crate::disk::{Incoming, SnapshotData};
+use crate::files::{self, Open};
 use crate::forward::{Answer, Ask, Failure, Request};
 use crate::identity::Identity;
 use crate::inner::{Inner, Raft};
@@ -64,7 +65,7 @@ pub struct PeersSeen {
 impl PeersSeen {
     #[must_use]
     pub fn new(identity: &Identity, wal: Wal, shared: Arc<Shared>, file: PathBuf) -> Self {
-        let acknowledged = std::fs::read_to_string(&file).unwrap_or_default();
+        let acknowledged = files::read_text(&*files::current(), &file).unwrap_or_default();
         let acknowledged = acknowledged.lines().filter_map(|line| {
             let (id, index) = line.split_once(' ')?;
             Some((id.parse().ok()?, index.parse().ok()?))
@@ -140,12 +141,15 @@ impl PeersSeen {
         let text =
             acknowledged.iter().fold(String::new(), |text, (id, index)| text + &format!("{id} {index}\n"));
         let temporary = self.file.with_extension("new");
-        std::fs::write(&temporary, text).and_then(|()| std::fs::rename(&temporary, &self.file)).inspect_err(
-            |_| {
+        let files = files::current();
+        files
+            .open_as(&temporary, Open::Empty)
+            .and_then(|file| file.write_at(&[text.as_bytes()], 0))
+            .and_then(|()| files.rename(&temporary, &self.file))
+            .inspect_err(|_| {
                 // Next time, then.
                 self.dirty.store(true, Ordering::Release);
-            },
-        )
+            })
     }
 
     /// See [`Local::sought`].

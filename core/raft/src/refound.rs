@@ -6,8 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
 use coracle_store::{Program, Timestamp};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
@@ -15,7 +14,7 @@ use openraft::vote::RaftLeaderId;
 
 use crate::checkpoint::{Extent, Position};
 use crate::disk::Disk;
-use crate::files::Native;
+use crate::files::{self, Dir, Open};
 use crate::identity::Identity;
 use crate::machine::apply_entry;
 use crate::node::StartError;
@@ -53,10 +52,10 @@ pub async fn refound(
         let whose = wal::Identity { cluster: old.cluster, node: old.node };
         let mut options = wal::Options::new(whose);
         options.high_water = Some(from.join("HIGH-WATER"));
-        Wal::open(Arc::new(Native), &from.join("log"), options).map_err(|error| failed(from, &error))?
+        Wal::open(files::current(), &from.join("log"), options).map_err(|error| failed(from, &error))?
     };
     create_private(data).map_err(|error| failed(data, &error))?;
-    if std::fs::read_dir(data).is_ok_and(|mut entries| entries.next().is_some()) {
+    if files::current().list(data).is_ok_and(|names| !names.is_empty()) {
         return Err(failed(data, &"it is not empty"));
     }
     copy(&from.join("state"), &data.join("state")).map_err(|error| failed(data, &error))?;
@@ -106,7 +105,7 @@ pub async fn refound(
     let mut options = wal::Options::new(whose);
     options.high_water = Some(data.join("HIGH-WATER"));
     let (mut new_log, _) =
-        Wal::open(Arc::new(Native), &data.join("log"), options).map_err(|error| failed(data, &error))?;
+        Wal::open(files::current(), &data.join("log"), options).map_err(|error| failed(data, &error))?;
     let term = log.stamp().vote.map_or(0, |vote| vote.leader_id.term);
     let term = term.max(applied.map_or(0, |id| id.leader_id.term)) + 1;
     let vote = Vote { leader_id: LeaderId::new(term, FOUNDER), committed: false };
@@ -129,12 +128,12 @@ fn failed(path: &Path, reason: &dyn std::fmt::Display) -> StartError {
     StartError::Data(format!("{}: {reason}", path.display()))
 }
 
-fn copy(from: &Path, to: &PathBuf) -> io::Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        std::fs::copy(entry.path(), to.join(entry.file_name()))?;
-        std::fs::File::open(to.join(entry.file_name()))?.sync_all()?;
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let files = files::current();
+    files.create_dir_as(to, Dir::Plain)?;
+    for name in files.list(from)? {
+        files.copy_file(&from.join(&name), &to.join(&name))?;
+        files.open_as(&to.join(name), Open::Read)?.sync_all()?;
     }
-    std::fs::File::open(to)?.sync_all()
+    files.sync_dir(to)
 }

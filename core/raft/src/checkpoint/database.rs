@@ -9,6 +9,7 @@ use redb::{Durability, ReadableDatabase, TableDefinition, WriteTransaction};
 use super::storage::{Paced, Storage};
 use super::view::View;
 use super::{Error, FORMAT, Options, Position};
+use crate::files;
 use crate::priority;
 
 type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
@@ -96,7 +97,7 @@ impl Database {
 
     /// A new file with no rows, durable.
     pub(super) fn create(path: PathBuf, options: Options, storage: &dyn Storage) -> Result<Self, Error> {
-        let _ = std::fs::remove_file(&path);
+        let _ = files::current().remove(&path);
         let file = storage.open(&path, true).map_err(Error::io("create", &path))?;
         let redb = redb::Database::builder()
             .set_cache_size(options.cache_bytes)

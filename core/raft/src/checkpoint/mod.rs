@@ -36,10 +36,10 @@ use self::reserve::Reserve;
 use self::room::Aim;
 pub(crate) use self::room::{Extent, anew};
 pub use self::staged::Staged;
-pub use self::storage::{Native, Storage};
+pub use self::storage::Storage;
 use self::view::View;
 pub use self::writer::{Checkpointer, Successive};
-use crate::priority;
+use crate::{files, priority};
 
 /// Version of the layout: of CURRENT, the tables, the row checksum, the position, and the rows themselves.
 pub const FORMAT: u32 = 2;
@@ -97,11 +97,11 @@ impl Checkpoint {
     /// # Errors
     /// [`Error::Damaged`], [`Error::Newer`], [`Error::Older`], [`Error::Locked`], [`Error::Full`], [`Error::Io`].
     pub fn open(dir: &Path, options: Options) -> Result<(Self, Position), Error> {
-        Self::open_on(Arc::new(Native), dir, options)
+        Self::open_on(Arc::new(files::current()), dir, options)
     }
 
-    /// As [`Self::open`], with database files of another kind. CURRENT and the names of files are always the
-    /// operating system's.
+    /// As [`Self::open`], with database files of another kind. CURRENT and the names of files are always those
+    /// of [`files::current`].
     ///
     /// # Errors
     /// As [`Self::open`].

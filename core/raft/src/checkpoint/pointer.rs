@@ -5,11 +5,11 @@
 //! [`settle`] removes what is left over. A database file that nothing names is removed only if CURRENT is there to
 //! name another: state is never deleted because the pointer got lost.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::{Error, FORMAT};
+use crate::files::{self, Dir, Open};
 
 const CURRENT: &str = "CURRENT";
 const CURRENT_NEW: &str = "CURRENT.new";
@@ -39,13 +39,13 @@ pub(super) enum Found {
 
 /// Finish or undo what a crash interrupted, and say which database file lives.
 pub(super) fn settle(dir: &Path) -> Result<Found, Error> {
-    fs::create_dir_all(dir).map_err(Error::io("create directory", dir))?;
+    let files = files::current();
+    files.create_dir_as(dir, Dir::Plain).map_err(Error::io("create directory", dir))?;
     let current = dir.join(CURRENT);
     let pending = dir.join(CURRENT_NEW);
     let mut states = Vec::new();
     let mut leftovers = Vec::new();
-    for entry in fs::read_dir(dir).map_err(Error::io("list", dir))? {
-        let name = entry.map_err(Error::io("list", dir))?.file_name().to_string_lossy().into_owned();
+    for name in files.list(dir).map_err(Error::io("list", dir))? {
         if let Some(number) = number_of(&name) {
             states.push(number);
         } else if name.starts_with("state-") && name.ends_with(".redb.new") {
@@ -57,7 +57,7 @@ pub(super) fn settle(dir: &Path) -> Result<Found, Error> {
         // The very first database was complete and only the pointer's rename was missing.
         None => match read(&pending) {
             Ok(Some(number)) if states == [number] => {
-                fs::rename(&pending, &current).map_err(Error::io("rename", &pending))?;
+                files.rename(&pending, &current).map_err(Error::io("rename", &pending))?;
                 number
             }
             _ if states.is_empty() => {
@@ -81,13 +81,14 @@ pub(super) fn settle(dir: &Path) -> Result<Found, Error> {
 /// is no room the old one is; after any other error it may be either, and nothing more may be written to one of them.
 pub(super) fn adopt(dir: &Path, number: Number) -> Result<(), Error> {
     let pending = dir.join(CURRENT_NEW);
-    let mut file = File::create(&pending).map_err(Error::io("create", &pending))?;
-    file.write_all(text(number).as_bytes()).map_err(Error::io("write", &pending))?;
+    let files = files::current();
+    let file = files.open_as(&pending, Open::Empty).map_err(Error::io("create", &pending))?;
+    file.write_at(&[text(number).as_bytes()], 0).map_err(Error::io("write", &pending))?;
     file.sync_all().map_err(Error::io("sync", &pending))?;
     let built = new_state_file(dir, number);
-    fs::rename(&built, state_file(dir, number)).map_err(Error::io("rename", &built))?;
+    files.rename(&built, &state_file(dir, number)).map_err(Error::io("rename", &built))?;
     sync_dir(dir)?;
-    fs::rename(&pending, dir.join(CURRENT)).map_err(Error::io("rename", &pending))?;
+    files.rename(&pending, &dir.join(CURRENT)).map_err(Error::io("rename", &pending))?;
     sync_dir(dir).map_err(|e| match e {
         Error::Full { action, file } => Error::Io { action, file, source: std::io::Error::other("no room") },
         e => e,
@@ -96,9 +97,9 @@ pub(super) fn adopt(dir: &Path, number: Number) -> Result<(), Error> {
 
 /// Remove a database file that has not become the live one.
 pub(super) fn discard(dir: &Path, number: Number) {
-    let _ = fs::remove_file(new_state_file(dir, number));
+    let _ = files::current().remove(&new_state_file(dir, number));
     if matches!(read(&dir.join(CURRENT)), Ok(Some(current)) if current != number) {
-        let _ = fs::remove_file(state_file(dir, number));
+        let _ = files::current().remove(&state_file(dir, number));
     }
 }
 
@@ -108,7 +109,7 @@ fn text(number: Number) -> String {
 }
 
 fn read(path: &Path) -> Result<Option<Number>, Error> {
-    let bytes = match fs::read(path) {
+    let bytes = match files::read(&*files::current(), path) {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(Error::io("read", path)(e)),
@@ -126,12 +127,12 @@ fn read(path: &Path) -> Result<Option<Number>, Error> {
 }
 
 fn sync_dir(dir: &Path) -> Result<(), Error> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(Error::io("sync", dir))
+    files::current().sync_dir(dir).map_err(Error::io("sync", dir))
 }
 
 fn remove(dir: &Path, files: &[PathBuf]) -> Result<(), Error> {
     for file in files {
-        match fs::remove_file(file) {
+        match files::current().remove(file) {
             Err(e) if e.kind() != ErrorKind::NotFound => return Err(Error::io("remove", file)(e)),
             _ => {}
         }

@@ -3,13 +3,12 @@
 //! Deletes free nothing before a checkpoint holds them, and a checkpoint writes before it frees. So the file is given up
 //! when one finds no room, and taken again as soon as there is some.
 
-use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Error;
-use crate::files::{self, File as _, NativeFile, keep_in_place};
+use crate::files::{self, Open};
 
 /// The file, held or given up.
 #[derive(Debug)]
@@ -35,7 +34,7 @@ impl Reserve {
             let room = self.allocate();
             let full = room.as_ref().is_err_and(files::is_full);
             match room {
-                Err(_) if full => drop(fs::remove_file(&self.path)),
+                Err(_) if full => drop(files::current().remove(&self.path)),
                 // Whatever else is wrong with the disk shows where it matters.
                 Err(e) => tracing::warn!(error = %e, file = %self.path.display(), "no room is kept back"),
                 Ok(()) => {}
@@ -46,16 +45,16 @@ impl Reserve {
     }
 
     fn allocate(&self) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(&self.path)?;
-        keep_in_place(&file);
-        NativeFile(file).allocate(self.bytes)
+        let file = files::current().open_as(&self.path, Open::Either)?;
+        file.keep_in_place();
+        file.allocate(self.bytes)
     }
 
     /// Try it, and if the disk is full once more with this room.
     pub(super) fn help<T>(&self, mut attempt: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
         match attempt() {
             // It may have been left by an earlier process.
-            Err(Error::Full { .. }) if self.bytes > 0 && fs::remove_file(&self.path).is_ok() => {
+            Err(Error::Full { .. }) if self.bytes > 0 && files::current().remove(&self.path).is_ok() => {
                 self.held.store(false, Ordering::Release);
                 attempt()
             }

@@ -3,13 +3,13 @@
 //! redb gives back only what is free at the end of a file, and its own compaction needs the file for itself. So the rows
 //! that are left are copied. There must always be room for that: a file then never gets in its own way.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use coracle_store::checkpoint::Row;
 
 use super::{Checkpoint, Error, lock, pointer};
+use crate::files;
 
 /// A file is not worth it before it takes so much more room than its rows. Each commit writes beside what it replaces, and
 /// pages are partly empty: three or four times the rows is what a file settles at.
@@ -40,7 +40,7 @@ pub(crate) fn anew(rows: u64) -> u64 {
 }
 
 fn taken(path: &Path) -> Result<u64, Error> {
-    Ok(path.metadata().map_err(Error::io("look at", path))?.blocks() * 512)
+    files::current().taken(path).map_err(Error::io("look at", path))
 }
 
 impl Checkpoint {
@@ -79,9 +79,8 @@ impl Checkpoint {
     /// Room on the disk, as it will be when the write under way is done; none if that one may not find its own.
     pub(crate) fn room(&self) -> u64 {
         // Some file systems do not say.
-        let disk = rustix::fs::statvfs(&self.dir).ok().filter(|disk| disk.f_blocks > 0);
-        let Some(disk) = disk else { return u64::MAX / 2 };
-        let (free, files) = (disk.f_bavail * disk.f_frsize, self.all_taken());
+        let Some(disk) = files::current().space(&self.dir) else { return u64::MAX / 2 };
+        let (free, files) = (disk.free, self.all_taken());
         let aim = lock(&self.aim).unwrap_or(Aim { most: 0, last: files });
         if free + files < aim.most {
             return 0;

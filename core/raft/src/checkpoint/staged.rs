@@ -7,6 +7,7 @@ use coracle_store::checkpoint::Table;
 
 use super::database::{Database, Rows};
 use super::{Checkpoint, Error, Live, Position, adopt, lock, pointer};
+use crate::files;
 
 /// Rows of a snapshot in a database file of their own, durable but not live. Dropping it removes the file;
 /// [`Self::commit`] puts it in place of the old one. In between the caller can check what it built from the rows.
@@ -60,7 +61,7 @@ impl Staged<'_> {
         let old = std::mem::replace(&mut *lock(&checkpoint.live), live);
         checkpoint.bytes.store(self.bytes, Ordering::Relaxed);
         // Readers of the old file keep it open; its name can go. If it cannot, the next start removes it.
-        let _ = std::fs::remove_file(pointer::state_file(&checkpoint.dir, old.number));
+        let _ = files::current().remove(&pointer::state_file(&checkpoint.dir, old.number));
         Ok(position)
     }
 }

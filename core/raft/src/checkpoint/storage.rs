@@ -1,20 +1,18 @@
 //! The files redb works on, and how hard they are written.
 
 use std::fmt::Debug;
-use std::fs::OpenOptions;
 use std::io;
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
-use crate::files::keep_in_place;
+use crate::files::{Files, Open};
 use crate::priority;
 
-/// Opens database files. [`Native`] in production; tests put a disk of their own here that fails, runs full or
+/// Opens database files. [`Files`] in production; tests put a disk of their own here that fails, runs full or
 /// forgets what was not synced.
 pub trait Storage: Debug + Send + Sync {
     /// Open an existing file, or (`create`) a new one, for reading and writing.
@@ -24,17 +22,13 @@ pub trait Storage: Debug + Send + Sync {
     fn open(&self, path: &Path, create: bool) -> io::Result<Box<dyn StorageBackend>>;
 }
 
-/// The operating system's files.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Native;
-
-impl Storage for Native {
+impl Storage for Arc<dyn Files> {
     fn open(&self, path: &Path, create: bool) -> io::Result<Box<dyn StorageBackend>> {
-        let file = OpenOptions::new().read(true).write(true).create_new(create).open(path)?;
+        let file = self.open_as(path, if create { Open::New } else { Open::Write })?;
         if create {
-            keep_in_place(&file);
+            file.keep_in_place();
         }
-        Ok(Box::new(FileBackend::new(file).map_err(io::Error::other)?))
+        file.into_database()
     }
 }
 

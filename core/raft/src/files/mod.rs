@@ -1,4 +1,4 @@
-//! The file system as the log sees it: positioned reads and writes, explicit durability, nothing else.
+//! The file system as a node sees it: positioned reads and writes, explicit durability, nothing else.
 //!
 //! Two implementations: [`Native`] (the operating system) and [`sim::SimDisk`] (a disk in memory that forgets
 //! what was not synced, tears writes, runs full and fails on demand). Every call blocks: keep them off the
@@ -9,33 +9,91 @@ pub mod sim;
 
 use std::any::Any;
 use std::fmt::Debug;
-use std::io;
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
 pub use native::Native;
-pub(crate) use native::{NativeFile, keep_in_place};
+
+/// The file system of the machine that the caller runs on.
+#[must_use]
+pub fn current() -> Arc<dyn Files> {
+    native()
+}
+
+/// How a file is opened. All but the first are for reading and writing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Open {
+    /// It must be there, and is only read.
+    Read,
+    /// It must be there.
+    Write,
+    /// It must not be there.
+    New,
+    /// It is created, or left as it is.
+    Either,
+    /// It is created, or emptied.
+    Empty,
+    /// It is created for its owner alone, or emptied.
+    Private,
+}
+
+/// How a directory is created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dir {
+    Plain,
+    /// For its owner alone.
+    Private,
+    /// With a sync of each directory that gets a new name.
+    Durable,
+}
+
+/// Bytes of a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Space {
+    pub size: u64,
+    pub free: u64,
+}
 
 /// Directories and the names in them. Errors are those of the operating system. A name is durable only after [`Files::sync_dir`] on its directory.
 #[expect(clippy::missing_errors_doc, reason = "each call fails as the system call of its name does")]
 pub trait Files: Debug + Send + Sync + 'static {
-    /// Create a directory and its parents, durably; no error if it is there already.
-    fn create_dir(&self, dir: &Path) -> io::Result<()>;
+    /// Create a directory and its parents; no error if it is there already.
+    fn create_dir_as(&self, dir: &Path, how: Dir) -> io::Result<()>;
     /// Names in a directory, sorted. `NotFound` if there is no such directory.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
-    /// Open an existing file for reading and writing.
-    fn open(&self, path: &Path) -> io::Result<Box<dyn File>>;
-    /// Create an empty file for reading and writing; an existing one of that name is emptied.
-    fn create(&self, path: &Path) -> io::Result<Box<dyn File>>;
+    /// Open or create a file.
+    fn open_as(&self, path: &Path, how: Open) -> io::Result<Box<dyn File>>;
+    /// Make a second file with the same contents and permissions, not synced.
+    fn copy_file(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Give a file another name, replacing whatever had it.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Remove a name. Open handles stay readable.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Remove a directory with all that is in it.
+    fn remove_dir(&self, dir: &Path) -> io::Result<()>;
     /// Make creations, renames and removals in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Take the exclusive lock of `path`, creating it if need be; it lasts until the answer is dropped or the
     /// process ends. `WouldBlock` if another holder has it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
+    /// Bytes of the disk that a file takes; it may be longer.
+    fn taken(&self, path: &Path) -> io::Result<u64>;
+    /// The disk that a directory is on. Some file systems do not say.
+    fn space(&self, dir: &Path) -> Option<Space>;
+
+    /// Create a directory and its parents, durably.
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        self.create_dir_as(dir, Dir::Durable)
+    }
+    /// Open an existing file for reading and writing.
+    fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        self.open_as(path, Open::Write)
+    }
+    /// Create or empty a file that will be written over.
+    fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        self.open_as(path, Open::Empty).inspect(|file| file.keep_in_place())
+    }
 }
 
 /// An open file. Offsets and lengths are bytes.
@@ -55,6 +113,8 @@ pub trait File: Debug + Send + Sync + 'static {
     /// Reserve space up to `length` bytes and make the file that long, reading as zeros. An error of kind
     /// `StorageFull` or `QuotaExceeded` says that there is no room.
     fn allocate(&self, length: u64) -> io::Result<()>;
+    /// Ask, while the file is empty, that it [be in place](File::is_in_place).
+    fn keep_in_place(&self) {}
     /// Whether writing over what is there needs no room. Some file systems put it somewhere else.
     fn is_in_place(&self) -> bool {
         true
@@ -62,6 +122,12 @@ pub trait File: Debug + Send + Sync + 'static {
     /// Make contents and length durable. After an error nothing is known about what was written since the last
     /// success: never try again, stop (the lesson of `PostgreSQL`'s fsync failures, 2018).
     fn sync(&self) -> io::Result<()>;
+    /// As [`File::sync`], with permissions and times too.
+    fn sync_all(&self) -> io::Result<()> {
+        self.sync()
+    }
+    /// Hand the file over to redb.
+    fn into_database(self: Box<Self>) -> io::Result<Box<dyn redb::StorageBackend>>;
 }
 
 /// Whether an error says that the disk (or the quota) is full, a circumstance that may pass.
@@ -70,39 +136,39 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Replace the contents of `path` so that a crash leaves either the old or the new file, never a mixture.
-///
-/// # Errors
-/// Any error of the file system. The old contents are intact unless the error came from the last step, the
-/// directory sync, after which either may be found.
-pub fn replace(files: &dyn Files, path: &Path, contents: &[u8]) -> io::Result<()> {
-    let fresh = path.with_extension("new");
-    let file = files.create(&fresh)?;
-    file.write_at(&[contents], 0)?;
-    file.sync()?;
-    files.rename(&fresh, path)?;
-    files.sync_dir(path.parent().unwrap_or(Path::new(".")))
+/// A file that is read from its start to its end.
+#[derive(Debug)]
+pub(crate) struct Reading {
+    file: Box<dyn File>,
+    offset: u64,
 }
 
-/// The whole contents of a small file, or `None` if it does not exist.
-///
-/// # Errors
-/// Any error of the file system but `NotFound`; `InvalidData` if the file is longer than `limit` bytes.
-pub fn read_small(files: &dyn Files, path: &Path, limit: usize) -> io::Result<Option<Vec<u8>>> {
-    let file = match files.open(path) {
-        Ok(file) => file,
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(e),
-    };
-    let length = usize::try_from(file.len()?).unwrap_or(usize::MAX);
-    if length > limit {
-        let message = format!("file too long: path={} length={length} limit={limit}", path.display());
-        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+impl Reading {
+    pub(crate) fn open(files: &dyn Files, path: &Path) -> io::Result<Self> {
+        Ok(Self { file: files.open_as(path, Open::Read)?, offset: 0 })
     }
-    let mut contents = vec![0; length];
-    let read = file.read_at(&mut contents, 0)?;
-    contents.truncate(read);
-    Ok(Some(contents))
+
+    pub(crate) fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+}
+
+impl Read for Reading {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(into, self.offset).inspect(|read| self.offset += *read as u64)
+    }
+}
+
+/// All that is in a file.
+pub(crate) fn read(files: &dyn Files, path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    Reading::open(files, path)?.read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// All that is in a file of text.
+pub(crate) fn read_text(files: &dyn Files, path: &Path) -> io::Result<String> {
+    io::read_to_string(Reading::open(files, path)?)
 }
 
 /// The file system of the operating system, ready to be shared.

@@ -3,12 +3,12 @@
 use std::any::Any;
 use std::fs;
 use std::io::{self, IoSlice};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use rustix::fs::FlockOperation;
 
-use super::{File, Files};
+use super::{Dir, File, Files, Open, Space};
 
 /// Vectored writes are handed over in groups of at most this many parts (the limit of Linux is 1024).
 const PARTS: usize = 1024;
@@ -18,10 +18,14 @@ const PARTS: usize = 1024;
 pub struct Native;
 
 impl Files for Native {
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
-        fs::create_dir_all(dir)?;
-        for parent in missing.iter().filter_map(|dir| dir.parent()) {
+    fn create_dir_as(&self, dir: &Path, how: Dir) -> io::Result<()> {
+        let to_sync: Vec<&Path> =
+            dir.ancestors().take_while(|dir| how == Dir::Durable && !dir.exists()).collect();
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(if how == Dir::Private { 0o700 } else { 0o777 })
+            .create(dir)?;
+        for parent in to_sync.iter().filter_map(|dir| dir.parent()) {
             let here = parent.as_os_str().is_empty();
             self.sync_dir(if here { Path::new(".") } else { parent })?;
         }
@@ -37,14 +41,22 @@ impl Files for Native {
         Ok(names)
     }
 
-    fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(NativeFile(fs::File::options().read(true).write(true).open(path)?)))
+    fn open_as(&self, path: &Path, how: Open) -> io::Result<Box<dyn File>> {
+        let mut options = fs::File::options();
+        options.read(true).write(true);
+        let options = match how {
+            Open::Read => options.write(false),
+            Open::Write => &options,
+            Open::New => options.create_new(true),
+            Open::Either => options.create(true),
+            Open::Empty => options.create(true).truncate(true),
+            Open::Private => options.create(true).truncate(true).mode(0o600),
+        };
+        Ok(Box::new(NativeFile(options.open(path)?)))
     }
 
-    fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        let file = fs::File::options().read(true).write(true).create(true).truncate(true).open(path)?;
-        keep_in_place(&file);
-        Ok(Box::new(NativeFile(file)))
+    fn copy_file(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::copy(from, to).map(drop)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -53,6 +65,10 @@ impl Files for Native {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        fs::remove_dir_all(dir)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
@@ -64,17 +80,15 @@ impl Files for Native {
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
     }
-}
 
-/// Btrfs puts what is written over somewhere else, which takes room and time. It does not for a file that was told so while
-/// it was empty; its own checksums go with that, ours do not. Other file systems know nothing of it.
-pub(crate) fn keep_in_place(file: &fs::File) {
-    #[cfg(target_os = "linux")]
-    if is_btrfs(file)
-        && let Err(error) = rustix::fs::ioctl_getflags(file)
-            .and_then(|flags| rustix::fs::ioctl_setflags(file, flags | rustix::fs::IFlags::NOCOW))
-    {
-        tracing::debug!(%error, "a file will take new room for what is written over");
+    fn taken(&self, path: &Path) -> io::Result<u64> {
+        Ok(path.metadata()?.blocks() * 512)
+    }
+
+    fn space(&self, dir: &Path) -> Option<Space> {
+        let disk = rustix::fs::statvfs(dir).ok()?;
+        let (size, free) = (disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize);
+        (size > 0).then_some(Space { size, free })
     }
 }
 
@@ -86,7 +100,7 @@ fn is_btrfs(file: &fs::File) -> bool {
 
 /// A real file.
 #[derive(Debug)]
-pub(crate) struct NativeFile(pub(crate) fs::File);
+struct NativeFile(fs::File);
 
 impl File for NativeFile {
     fn len(&self) -> io::Result<u64> {
@@ -141,6 +155,18 @@ impl File for NativeFile {
         Ok(())
     }
 
+    /// Btrfs puts what is written over somewhere else, which takes room and time. It does not for a file that was told so while
+    /// it was empty; its own checksums go with that, ours do not. Other file systems know nothing of it.
+    fn keep_in_place(&self) {
+        #[cfg(target_os = "linux")]
+        if is_btrfs(&self.0)
+            && let Err(error) = rustix::fs::ioctl_getflags(&self.0)
+                .and_then(|flags| rustix::fs::ioctl_setflags(&self.0, flags | rustix::fs::IFlags::NOCOW))
+        {
+            tracing::debug!(%error, "a file will take new room for what is written over");
+        }
+    }
+
     fn is_in_place(&self) -> bool {
         #[cfg(target_os = "linux")]
         {
@@ -154,5 +180,13 @@ impl File for NativeFile {
 
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
+    }
+
+    fn sync_all(&self) -> io::Result<()> {
+        self.0.sync_all()
+    }
+
+    fn into_database(self: Box<Self>) -> io::Result<Box<dyn redb::StorageBackend>> {
+        Ok(Box::new(redb::backends::FileBackend::new(self.0).map_err(io::Error::other)?))
     }
 }

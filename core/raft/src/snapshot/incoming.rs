@@ -1,30 +1,30 @@
 //! A snapshot that is being received.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use super::reader::Reader;
 use super::{SnapshotData, SnapshotFile};
 use crate::checkpoint::Error;
-use crate::files::{File as _, NativeFile};
+use crate::files::{File, Files, Open};
 
 /// Collects the bytes of a snapshot in a file. Dropping it unfinished deletes the file.
 #[derive(Debug)]
 pub struct Incoming {
+    files: Arc<dyn Files>,
     path: PathBuf,
-    file: Option<File>,
+    file: Option<Box<dyn File>>,
     expected: u64,
     received: u64,
 }
 
 impl Incoming {
     /// `expected` bytes will come, and have their room from the start: nobody shall send a gigabyte in vain.
-    pub(super) fn create(path: PathBuf, expected: u64) -> Result<Self, Error> {
-        let file = File::create_new(&path).map_err(Error::io("create", &path))?;
-        let file = NativeFile(file);
+    pub(super) fn create(files: Arc<dyn Files>, path: PathBuf, expected: u64) -> Result<Self, Error> {
+        let file = files.open_as(&path, Open::New).map_err(Error::io("create", &path))?;
         let room = file.allocate(expected).map_err(Error::io("create", &path));
-        let incoming = Self { path, file: Some(file.0), expected, received: 0 };
+        let incoming = Self { files, path, file: Some(file), expected, received: 0 };
         room.map(|()| incoming)
     }
 
@@ -46,8 +46,8 @@ impl Incoming {
         if bytes.len() as u64 > self.expected - self.received {
             return Err(self.damaged("longer than announced"));
         }
-        let file = self.file.as_mut().ok_or(Error::Stopped)?;
-        if let Err(e) = file.write_all(bytes) {
+        let file = self.file.as_ref().ok_or(Error::Stopped)?;
+        if let Err(e) = file.write_at(&[bytes], offset) {
             // Part of the piece may be in the file.
             self.file = None;
             return Err(Error::io("write", &self.path)(e));
@@ -64,11 +64,15 @@ impl Incoming {
         if self.received != self.expected {
             return Err(self.damaged("shorter than announced"));
         }
-        let Some(mut file) = self.file.take() else { return Err(Error::Stopped) };
-        file.flush().map_err(Error::io("write", &self.path))?;
+        self.file.take().ok_or(Error::Stopped)?;
         let (position, _) = Reader::open(&self.path)?.verify()?;
         let path = std::mem::take(&mut self.path);
-        Ok(SnapshotData::new(SnapshotFile { path, position, length: self.received }))
+        Ok(SnapshotData::new(SnapshotFile {
+            files: self.files.clone(),
+            path,
+            position,
+            length: self.received,
+        }))
     }
 
     fn damaged(&self, reason: &str) -> Error {
@@ -82,7 +86,7 @@ impl Drop for Incoming {
         if self.path.as_os_str().is_empty() {
             return;
         }
-        if let Err(e) = fs::remove_file(&self.path)
+        if let Err(e) = self.files.remove(&self.path)
             && e.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(file = %self.path.display(), error = %e, "cannot remove an unfinished snapshot");

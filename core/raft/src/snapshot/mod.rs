@@ -14,7 +14,6 @@ mod incoming;
 mod reader;
 mod spooler;
 
-use std::fs::{self, File};
 use std::io::{self, Read};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -28,6 +27,7 @@ pub use self::format::FORMAT;
 pub use self::incoming::Incoming;
 use self::reader::Reader;
 use crate::checkpoint::{Checkpoint, Error, Position, Staged, name};
+use crate::files::{self, Dir, Files, Reading};
 use crate::types::{LogId, SnapshotMeta};
 
 /// Longest piece that [`SnapshotFile::pieces`] gives, in bytes.
@@ -37,6 +37,7 @@ const EXTENSION: &str = "snapshot";
 /// A snapshot on disk, complete and verified. The file is deleted when this is dropped.
 #[derive(Debug)]
 pub struct SnapshotFile {
+    files: Arc<dyn Files>,
     path: PathBuf,
     position: Position,
     length: u64,
@@ -71,13 +72,13 @@ impl SnapshotFile {
     /// # Errors
     /// If the file cannot be opened.
     pub fn pieces(&self) -> io::Result<Pieces> {
-        Ok(Pieces { file: File::open(&self.path)?, offset: 0, length: self.length })
+        Ok(Pieces { file: Reading::open(&*self.files, &self.path)?, offset: 0, length: self.length })
     }
 }
 
 impl Drop for SnapshotFile {
     fn drop(&mut self) {
-        if let Err(e) = fs::remove_file(&self.path) {
+        if let Err(e) = self.files.remove(&self.path) {
             tracing::warn!(file = %self.path.display(), error = %e, "cannot remove a snapshot");
         }
     }
@@ -86,7 +87,7 @@ impl Drop for SnapshotFile {
 /// Iterator over the bytes of a snapshot file.
 #[derive(Debug)]
 pub struct Pieces {
-    file: File,
+    file: Reading,
     offset: u64,
     length: u64,
 }
@@ -131,6 +132,7 @@ impl Deref for SnapshotData {
 /// The directory of snapshot files. Its methods block on the disk, except [`Self::current`].
 #[derive(Debug)]
 pub struct Spool {
+    files: Arc<dyn Files>,
     dir: PathBuf,
     next: AtomicU64,
     /// Held while one is built, so that two askers get the same.
@@ -148,15 +150,16 @@ impl Spool {
     /// # Errors
     /// [`Error::Io`].
     pub fn open(dir: &Path) -> Result<Self, Error> {
-        fs::create_dir_all(dir).map_err(Error::io("create directory", dir))?;
-        for entry in fs::read_dir(dir).map_err(Error::io("list", dir))? {
-            let path = entry.map_err(Error::io("list", dir))?.path();
+        let files = files::current();
+        files.create_dir_as(dir, Dir::Plain).map_err(Error::io("create directory", dir))?;
+        for name in files.list(dir).map_err(Error::io("list", dir))? {
+            let path = dir.join(name);
             if path.extension().is_some_and(|extension| extension == EXTENSION) {
-                fs::remove_file(&path).map_err(Error::io("remove", &path))?;
+                files.remove(&path).map_err(Error::io("remove", &path))?;
             }
         }
         let (building, current) = (Mutex::new(()), Mutex::new(None));
-        Ok(Self { dir: dir.to_owned(), next: AtomicU64::new(1), building, current })
+        Ok(Self { files, dir: dir.to_owned(), next: AtomicU64::new(1), building, current })
     }
 
     /// The last snapshot built here or kept with [`Self::keep`].
@@ -188,9 +191,9 @@ impl Spool {
         }
         let path = self.path();
         let (position, length) = spooler::spool(checkpoint, &path).inspect_err(|_| {
-            let _ = fs::remove_file(&path);
+            let _ = self.files.remove(&path);
         })?;
-        let snapshot = SnapshotData::new(SnapshotFile { path, position, length });
+        let snapshot = SnapshotData::new(SnapshotFile { files: self.files.clone(), path, position, length });
         self.keep(snapshot.clone());
         Ok(snapshot)
     }
@@ -200,7 +203,7 @@ impl Spool {
     /// # Errors
     /// [`Error::Full`], [`Error::Io`].
     pub fn receive(&self, length: u64) -> Result<Incoming, Error> {
-        Incoming::create(self.path(), length)
+        Incoming::create(self.files.clone(), self.path(), length)
     }
 
     fn path(&self) -> PathBuf {

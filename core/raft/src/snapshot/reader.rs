@@ -1,7 +1,6 @@
 //! Reads a snapshot file and believes nothing in it before it is checked.
 
 use std::fmt::Display;
-use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
@@ -14,12 +13,13 @@ use super::format::{
 };
 use crate::checkpoint::{Error, Position, RowRef, Rows};
 use crate::codec::Input;
+use crate::files::{self, Reading};
 
 /// The rows of a snapshot file. The end is reported only after footer, counts and hash have been verified: until
 /// then a caller must not let the rows it has seen take effect.
 pub(super) struct Reader {
     path: PathBuf,
-    file: BufReader<File>,
+    file: BufReader<Reading>,
     length: u64,
     offset: u64,
     hash: Xxh3,
@@ -36,8 +36,8 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn open(path: &Path) -> Result<Self, Error> {
-        let file = File::open(path).map_err(Error::io("open", path))?;
-        let length = file.metadata().map_err(Error::io("open", path))?.len();
+        let file = Reading::open(&*files::current(), path).map_err(Error::io("open", path))?;
+        let length = file.len().map_err(Error::io("open", path))?;
         let mut reader = Self {
             path: path.to_owned(),
             file: BufReader::with_capacity(256 * 1024, file),

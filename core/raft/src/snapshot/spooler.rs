@@ -1,7 +1,6 @@
 //! Writes rows into a snapshot file.
 
-use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
 use bytes::BufMut;
@@ -13,10 +12,11 @@ use super::format::{
     u32_of,
 };
 use crate::checkpoint::{Checkpoint, Error, Position};
+use crate::files::{self, File, Open};
 
 /// Write all rows of the last durable checkpoint into a new file at `path`, from one read transaction.
 pub(super) fn spool(checkpoint: &Checkpoint, path: &Path) -> Result<(Position, u64), Error> {
-    let file = File::create_new(path).map_err(Error::io("create", path))?;
+    let file = files::current().open_as(path, Open::New).map_err(Error::io("create", path))?;
     // Both closures need it, one after the other.
     let spooler = std::cell::RefCell::new(Spooler::new(file));
     let position = checkpoint.read_at(
@@ -28,7 +28,7 @@ pub(super) fn spool(checkpoint: &Checkpoint, path: &Path) -> Result<(Position, u
 }
 
 struct Spooler {
-    file: File,
+    file: Box<dyn File>,
     hash: Xxh3,
     length: u64,
     raw: Vec<u8>,
@@ -37,15 +37,16 @@ struct Spooler {
 }
 
 impl Spooler {
-    fn new(file: File) -> Self {
+    fn new(file: Box<dyn File>) -> Self {
         let raw = Vec::with_capacity(CHUNK_BYTES * 5 / 4);
         Self { file, hash: Xxh3::new(), length: 0, raw, packed: Vec::new(), counts: Counts::default() }
     }
 
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(&[bytes], self.length)?;
         self.hash.update(bytes);
         self.length += bytes.len() as u64;
-        self.file.write_all(bytes)
+        Ok(())
     }
 
     fn header(&mut self, position: &Position) -> io::Result<()> {

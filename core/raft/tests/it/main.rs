@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod faulty;
+mod files;
 mod lead;
 mod members;
 mod network;

@@ -1,0 +1,64 @@
+//! A file as readers see it, and as a power cut leaves it.
+
+use rand::Rng;
+
+use super::pages::{Change, PAGE, Pages, cut};
+
+/// Smallest unit that is written whole or not at all.
+const SECTOR: usize = 512;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Contents {
+    pub(super) visible: Pages,
+    durable: Pages,
+    unsynced: Vec<Change>,
+}
+
+impl Contents {
+    pub(super) fn change(&mut self, change: Change) {
+        self.visible.apply(&change);
+        self.unsynced.push(change);
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8], offset: usize) {
+        for piece in cut(offset..offset + bytes.len(), PAGE) {
+            let page = self.visible.with(&piece, &bytes[piece.start - offset..piece.end - offset]);
+            self.change(Change::Write(piece, page));
+        }
+    }
+
+    pub(super) fn sync(&mut self) {
+        for change in std::mem::take(&mut self.unsynced) {
+            self.durable.apply(&change);
+        }
+    }
+
+    /// What was not synced stays visible, and will never be written.
+    pub(super) fn fail_sync(&mut self) {
+        self.unsynced.clear();
+    }
+
+    /// Another file that durably holds what is visible in this one.
+    pub(super) fn copy(&self) -> Self {
+        Self { visible: self.visible.clone(), durable: self.visible.clone(), unsynced: Vec::new() }
+    }
+
+    /// Each sector and each length that was not synced is `kept` with this probability.
+    pub(super) fn lose_power(&mut self, kept: f64, random: &mut impl Rng) {
+        for change in std::mem::take(&mut self.unsynced) {
+            let parts = match change {
+                Change::Write(piece, page) => {
+                    cut(piece, SECTOR).map(|sector| Change::Write(sector, page.clone())).collect()
+                }
+                Change::Reserve(length) => {
+                    vec![Change::Reserve(random.random_range(0..=length) / SECTOR * SECTOR), change]
+                }
+                Change::Length(_) => vec![change],
+            };
+            for part in parts.iter().filter(|_| random.random_bool(kept)) {
+                self.durable.apply(part);
+            }
+        }
+        self.visible.clone_from(&self.durable);
+    }
+}

@@ -1,0 +1,227 @@
+//! All that a simulated disk holds, and how an operation on it goes: whole, in part or not at all.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rand::Rng;
+use rand::rngs::SmallRng;
+
+use super::contents::Contents;
+use super::pages::Change;
+use super::{Loss, Operation};
+
+/// A file, whatever its name.
+pub(super) type Id = u64;
+
+#[derive(Debug)]
+pub(super) struct Disk {
+    random: SmallRng,
+    /// Handles of an earlier generation are dead: their process died.
+    pub(super) generation: u64,
+    pub(super) files: BTreeMap<Id, Contents>,
+    /// The file of each handle.
+    pub(super) open: Vec<Id>,
+    pub(super) directories: BTreeSet<PathBuf>,
+    pub(super) names: BTreeMap<PathBuf, Id>,
+    pub(super) durable_names: BTreeMap<PathBuf, Id>,
+    unsynced_names: Vec<NameChange>,
+    pub(super) locks: BTreeSet<PathBuf>,
+    pub(super) operations: u64,
+    pub(super) crash_at: Option<u64>,
+    pub(super) crashed: bool,
+    pub(super) failing: Vec<(Operation, u64, io::ErrorKind)>,
+    pub(super) capacity: Option<u64>,
+    pub(super) copying: bool,
+    pub(super) sync_latency: Duration,
+}
+
+#[derive(Debug)]
+pub(super) enum NameChange {
+    Set(PathBuf, Id),
+    Rename(PathBuf, PathBuf),
+    /// This name and all below it.
+    Remove(PathBuf),
+}
+
+impl NameChange {
+    fn apply(&self, names: &mut BTreeMap<PathBuf, Id>) {
+        match self {
+            Self::Set(path, file) => drop(names.insert(path.clone(), *file)),
+            Self::Rename(from, to) => {
+                if let Some(file) = names.remove(from) {
+                    names.insert(to.clone(), file);
+                }
+            }
+            Self::Remove(path) => names.retain(|name, _| !name.starts_with(path)),
+        }
+    }
+}
+
+impl Disk {
+    pub(super) fn new(random: SmallRng) -> Self {
+        Self {
+            random,
+            generation: 0,
+            files: BTreeMap::new(),
+            open: Vec::new(),
+            directories: BTreeSet::new(),
+            names: BTreeMap::new(),
+            durable_names: BTreeMap::new(),
+            unsynced_names: Vec::new(),
+            locks: BTreeSet::new(),
+            operations: 0,
+            crash_at: None,
+            crashed: false,
+            failing: Vec::new(),
+            capacity: None,
+            copying: false,
+            sync_latency: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn copy(&self) -> Self {
+        Self {
+            files: self.names.values().map(|file| (*file, self.files[file].copy())).collect(),
+            directories: self.directories.clone(),
+            names: self.names.clone(),
+            durable_names: self.names.clone(),
+            capacity: self.capacity,
+            ..Self::new(self.random.clone())
+        }
+    }
+
+    pub(super) fn restart(&mut self, loss: Loss) {
+        self.generation += 1;
+        self.open.clear();
+        self.locks.clear();
+        self.crashed = false;
+        let (kept, names) = match loss {
+            Loss::Nothing => return self.sweep(),
+            Loss::Some => (
+                [0.0, 0.1, 0.5, 0.9][self.random.random_range(0..4)],
+                self.random.random_range(0..=self.unsynced_names.len()),
+            ),
+            Loss::All => (0.0, 0),
+        };
+        self.unsynced_names.truncate(names);
+        self.sync_names();
+        for file in self.files.values_mut() {
+            file.lose_power(kept, &mut self.random);
+        }
+    }
+
+    pub(super) fn alive(&self, generation: u64) -> io::Result<()> {
+        if self.crashed || self.generation != generation {
+            return Err(io::Error::other("the simulated machine has crashed"));
+        }
+        Ok(())
+    }
+
+    /// Count an operation. If the machine crashes in it, it goes on in part and fails at its [end](Self::end).
+    pub(super) fn begin(&mut self, operation: Operation) -> io::Result<()> {
+        if self.crash_at == Some(self.operations) {
+            self.crashed = true;
+            return Ok(());
+        }
+        self.operations += 1;
+        self.may_fail(operation)
+    }
+
+    pub(super) fn may_fail(&mut self, operation: Operation) -> io::Result<()> {
+        if let Some(at) = self.failing.iter().position(|(failing, ..)| *failing == operation) {
+            match &mut self.failing[at].1 {
+                0 => return Err(self.failing.remove(at).2.into()),
+                before => *before -= 1,
+            }
+        }
+        Ok(())
+    }
+
+    /// How many steps of the operation under way take effect.
+    pub(super) fn done_of(&mut self, steps: usize) -> usize {
+        if self.crashed { self.random.random_range(0..=steps) } else { steps }
+    }
+
+    pub(super) fn end(&self) -> io::Result<()> {
+        self.alive(self.generation)
+    }
+
+    pub(super) fn used(&self) -> u64 {
+        let files: BTreeSet<&Id> = self.names.values().chain(&self.open).collect();
+        files.into_iter().map(|file| self.files[file].visible.taken() as u64).sum()
+    }
+
+    pub(super) fn room(&self, more: usize) -> io::Result<()> {
+        if more > 0 && self.capacity.is_some_and(|capacity| self.used() + more as u64 > capacity) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
+
+    pub(super) fn find(&self, path: &Path) -> io::Result<Id> {
+        Ok(*self.names.get(path).ok_or(io::ErrorKind::NotFound)?)
+    }
+
+    pub(super) fn find_dir(&self, dir: &Path) -> io::Result<()> {
+        if self.directories.contains(dir) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+    }
+
+    /// An empty file that has no name yet.
+    pub(super) fn add(&mut self) -> Id {
+        let file = self.files.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.files.insert(file, Contents::default());
+        file
+    }
+
+    pub(super) fn file(&mut self, file: Id) -> &mut Contents {
+        self.files.get_mut(&file).expect("a file is kept while it has a name or a handle")
+    }
+
+    pub(super) fn set_len(&mut self, operation: Operation, file: Id, length: usize) -> io::Result<()> {
+        self.begin(operation)?;
+        if self.done_of(1) == 1 {
+            self.file(file).change(Change::Length(length));
+        }
+        self.end()
+    }
+
+    pub(super) fn change_name(&mut self, operation: Operation, change: NameChange) -> io::Result<()> {
+        self.begin(operation)?;
+        if self.done_of(1) == 1 {
+            change.apply(&mut self.names);
+            self.unsynced_names.push(change);
+        }
+        self.end()
+    }
+
+    /// The journal is one: every earlier change of names becomes durable, in whichever directory.
+    pub(super) fn sync_names(&mut self) {
+        for change in self.unsynced_names.drain(..) {
+            change.apply(&mut self.durable_names);
+        }
+        self.names.clone_from(&self.durable_names);
+        self.sweep();
+    }
+
+    pub(super) fn close(&mut self, file: Id) {
+        if let Some(at) = self.open.iter().position(|open| *open == file) {
+            self.open.swap_remove(at);
+        }
+        if !self.names.values().any(|named| *named == file) {
+            self.sweep();
+        }
+    }
+
+    /// Free the files that nobody can reach, not even after a power cut.
+    fn sweep(&mut self) {
+        let mut kept: BTreeSet<&Id> = self.durable_names.values().chain(&self.open).collect();
+        for change in &self.unsynced_names {
+            if let NameChange::Set(_, file) = change {
+                kept.insert(file);
+            }
+        }
+        self.files.retain(|file, _| kept.contains(file));
+    }
+}
