@@ -6,13 +6,14 @@
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_raft::types::Member;
 use coracle_raft::{Node, Options, Start};
 use coracle_store::command::{Precondition, Put};
 use coracle_store::program::NoProgram;
 use coracle_store::{Action, Attach, Command, ContentType, Family, Key, Operation, Principal};
+use tokio::time::Instant;
 
 const NODES: usize = 3;
 const KEYS: u64 = 10_000;

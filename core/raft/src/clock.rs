@@ -1,9 +1,11 @@
 //! ④ Log time: the stamps of entries, and how they follow the clocks of the members. No other part reads a wall clock.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use coracle_store::Timestamp;
+use tokio::time::Instant;
+
+use crate::world::uptime;
 
 /// Log time moves towards the wall clocks by so much of the time that goes by.
 const GENTLY: i64 = 10;
@@ -120,19 +122,6 @@ pub fn reached_by_majority(mut clocks: Vec<i64>) -> Option<i64> {
 
 fn signed(time: Timestamp) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
-}
-
-/// Wall clock. Goes wherever the operating system's clock goes.
-pub fn wall() -> Timestamp {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
-}
-
-/// Milliseconds since the machine was started, asleep or not; `None` where nobody says so.
-fn uptime() -> Option<i64> {
-    let text = std::fs::read_to_string("/proc/uptime").ok()?;
-    let (seconds, hundredths) = text.split_whitespace().next()?.split_once('.')?;
-    Some(seconds.parse::<i64>().ok()? * 1000 + hundredths.parse::<i64>().ok()? * 10)
 }
 
 #[cfg(test)]

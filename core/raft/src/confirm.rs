@@ -17,13 +17,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{RaftState, ServerState};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::forward::{Answer, Ask, Failure, Request};
 use crate::inner::Inner;

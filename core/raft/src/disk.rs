@@ -12,9 +12,9 @@ use coracle_store::{Delta, Level, Loader, Program, Store};
 use crate::checkpoint::{self, Checkpoint, Checkpointer, Extent, Position, anew};
 use crate::files::{self, Dir};
 use crate::network;
-use crate::priority;
 use crate::snapshot::{self, Spool};
 use crate::types::{LogId, SnapshotMeta};
+use crate::world::{self, priority};
 
 /// Room kept back for a checkpoint on a full disk: so much, but no more than this part of a small one.
 const RESERVE: u64 = 16 << 20;
@@ -188,7 +188,7 @@ impl Disk {
         loop {
             let (disk, snapshot) = (self.clone(), snapshot.clone());
             let install = move || priority::in_background("install", || disk.install_blocking(&snapshot))?;
-            let installed = tokio::task::spawn_blocking(install).await.map_err(io::Error::other)?;
+            let installed = world::spawn_blocking(install).await.map_err(io::Error::other)?;
             let full = installed.as_ref().is_err_and(files::is_full);
             if full && !self.waiting.swap(full, Ordering::AcqRel) {
                 tracing::warn!("no room for a snapshot: waiting");

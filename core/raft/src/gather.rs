@@ -5,11 +5,10 @@
 //! a tenth less processor.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use tokio::sync::Notify;
 use tokio::task::yield_now;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 /// How often others may add something before it is taken all the same.
 const TURNS: usize = 8;
@@ -49,7 +48,7 @@ impl<T> Gather<T> {
             if came || late {
                 return came && !late;
             }
-            let _ = timeout_at(deadline.into(), self.arrived.notified()).await;
+            let _ = timeout_at(deadline, self.arrived.notified()).await;
         }
     }
 

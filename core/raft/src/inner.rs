@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use coracle_store::{Level, Millis, Program, SessionId};
+use coracle_store::{Millis, Program, SessionId};
 use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
-use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
-use crate::clock::wall;
 use crate::contact::{self, Contact};
 use crate::disk::{Disk, SnapshotData};
 use crate::forward::{Answer, Ask, Failure, Request};
@@ -34,6 +33,7 @@ use crate::shared::Shared;
 use crate::types::{NodeId, Types};
 use crate::upkeep;
 use crate::wal::Wal;
+use crate::world::{self, wall};
 
 pub type Raft = openraft::Raft<Types, Machine>;
 
@@ -82,12 +82,12 @@ pub struct Inner {
     pub sessions_expired: AtomicU64,
     pub checkpoint_figures: Arc<CheckpointFigures>,
     server: Mutex<Option<Server>>,
-    tasks: Mutex<Vec<JoinHandle<()>>>,
+    tasks: Mutex<Vec<world::Task<()>>>,
 }
 
 impl Inner {
     pub async fn start(options: Options, program: fn() -> Box<dyn Program>) -> Result<Arc<Self>, StartError> {
-        let listener = tokio::net::TcpListener::bind(options.peer_listen)
+        let listener = world::Listener::bind(options.peer_listen)
             .await
             .map_err(|reason| StartError::Listen { address: options.peer_listen, reason })?;
         let identity = opening::identify(&options)?;
@@ -96,7 +96,7 @@ impl Inner {
         let opened = {
             let (data, identity, segment_bytes) =
                 (options.data.clone(), identity.clone(), options.segment_bytes);
-            tokio::task::spawn_blocking(move || opening::open(&data, &identity, segment_bytes, program))
+            world::spawn_blocking(move || opening::open(&data, &identity, segment_bytes, program))
                 .await
                 .map_err(|error| StartError::Data(error.to_string()))??
         };
@@ -196,7 +196,7 @@ impl Inner {
         tasks.push(async move { shared.fail(&wal.failed().await) }.boxed());
         let spawn = |task| {
             let shared = self.shared.clone();
-            tokio::spawn(upkeep::vital(task, move |reason| shared.fail(reason)))
+            world::spawn(upkeep::vital(task, move |reason| shared.fail(reason)))
         };
         *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks.into_iter().map(spawn).collect();
     }
@@ -222,7 +222,7 @@ impl Inner {
     pub async fn answer(self: &Arc<Self>, ask: Ask, deadline: Instant) -> Answer {
         match ask {
             Ask::Hashes => return Answer::Hashes(self.shared.hashes()),
-            Ask::Level => return Answer::Level(Level::NEWEST),
+            Ask::Level => return Answer::Level(world::newest_level()),
             Ask::Voted => return Answer::Voted(self.voted()),
             Ask::Clock => return Answer::Clock(wall()),
             Ask::News(news) => return Answer::News(self.exchange(news)),
@@ -353,8 +353,7 @@ impl Inner {
         }
         self.peers.close();
         let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
-        tasks.iter().for_each(JoinHandle::abort);
-        futures::future::join_all(tasks).await;
+        futures::future::join_all(tasks.into_iter().map(world::Task::abort)).await;
         // Raft never saw these; who proposed them is told so.
         drop(self.proposals.take());
         if self.shared.failure().is_none()
@@ -363,7 +362,7 @@ impl Inner {
             tracing::warn!(%error, "no last checkpoint; the log will be replayed");
         }
         let disk = self.disk.clone();
-        let _ = tokio::task::spawn_blocking(move || disk.close()).await;
+        let _ = world::spawn_blocking(move || disk.close()).await;
         let _ = self.peers_seen.save();
     }
 }

@@ -11,6 +11,7 @@ use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
 use crate::files;
 use crate::opening::{create_private, put};
+use crate::world;
 
 /// Its name in the data directory: 32 secret bytes, readable to the owner alone.
 pub const FILE: &str = "KEY";
@@ -56,7 +57,7 @@ impl Key {
 
 fn draw(data: &Path) -> io::Result<[u8; 32]> {
     create_private(data)?;
-    let secret: [u8; 32] = rand::random();
+    let secret: [u8; 32] = world::random();
     put(data, FILE, &secret)?;
     Ok(secret)
 }

@@ -24,7 +24,6 @@ pub mod network;
 pub mod node;
 mod opening;
 mod peers;
-mod priority;
 mod progress;
 mod propose;
 mod read_barrier;
@@ -37,5 +36,6 @@ pub mod types;
 mod upkeep;
 pub mod wake;
 pub mod wal;
+pub mod world;
 
 pub use node::{Circumstance, MemberError, Node, Options, RenewError, Start, StartError, Status, Watch};

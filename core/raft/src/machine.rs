@@ -15,6 +15,7 @@ use crate::disk::{Disk, SnapshotData};
 use crate::identity;
 use crate::shared::{Applied, Shared};
 use crate::types::{CommittedLeaderId, Entry, LogId, Member, NodeId, SnapshotMeta, StoredMembership, Types};
+use crate::world;
 
 /// A snapshot as openraft hands it around.
 pub type Snapshot = openraft::Snapshot<CommittedLeaderId, NodeId, Member, SnapshotData>;
@@ -87,14 +88,17 @@ impl RaftStateMachine<Types> for Machine {
                     io::Error::other(reason)
                 })?;
                 let level = applied.store.level();
-                if level > Level::NEWEST {
+                if level > world::newest_level() {
                     let reason = format!(
                         "the cluster has gone on to level {} of the log and this version knows {}: start the newer version",
                         level.0,
-                        Level::NEWEST.0
+                        world::newest_level().0
                     );
                     self.shared.fail(&reason);
                     return Err(io::Error::other(reason));
+                }
+                if let Some(process) = world::simulated() {
+                    process.applied(&entry, &reply, &applied.store);
                 }
                 if let Some(responder) = responder {
                     replies.push((responder, reply));

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_store::{Command, Program, Reply, Revision, Selection, SessionId, Settings, Store};
+use tokio::time::Instant;
 
 use crate::forward::{Answer, Ask};
 use crate::inner::Inner;

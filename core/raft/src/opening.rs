@@ -14,6 +14,7 @@ use crate::node::{Options, Start, StartError};
 use crate::shared::Applied;
 use crate::types::{Member, Membership, NodeId};
 use crate::wal::{self, Wal};
+use crate::world;
 
 /// Whose data directory this is; a new one becomes what the options say.
 pub fn identify(options: &Options) -> Result<Identity, StartError> {
@@ -145,7 +146,7 @@ fn found(members: &[Member], token: &str, own: &Member) -> Result<Identity, Star
         )));
     };
     let cluster = if alone {
-        rand::random::<u128>().max(1)
+        world::random::<u128>().max(1)
     } else {
         let text: String = members
             .iter()

@@ -5,13 +5,14 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use tokio::time::Instant;
 
 use openraft::vote::RaftLeaderId;
 
@@ -29,6 +30,7 @@ use crate::shared::Shared;
 use crate::strangers::Strangers;
 use crate::types::{LogId, Member, NodeId, SnapshotMeta, Types, Vote};
 use crate::wal::Wal;
+use crate::world;
 
 /// A leader not heard of for this long is not believed to be one. Above the longest election timeout, so that a
 /// healthy cluster never meets it.
@@ -73,7 +75,7 @@ impl PeersSeen {
         Self {
             id: identity.node,
             cluster: identity.cluster,
-            process: rand::random::<u64>().max(1),
+            process: world::random::<u64>().max(1),
             strangers: Strangers::new(identity),
             wal,
             file,
@@ -375,7 +377,7 @@ impl Service for Door {
                 reply.send_with(|out| answer.encode(out));
             }
             Some(Request::Ask(ask)) => {
-                tokio::spawn(async move {
+                world::spawn(async move {
                     let answer = node.answer(ask, Instant::now() + ANSWER).await;
                     reply.send_with(|out| answer.encode(out));
                 });

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_store::{Action, Command, Operation, Reply};
 use futures::FutureExt;
 use openraft::errors::ClientWriteError;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::forward::{Answer, Ask, Failure, Request};
 use crate::gather::ALL;
@@ -114,7 +114,7 @@ impl Inner {
         self.submit(command, move |result| {
             let _ = done.send(result);
         });
-        match timeout_at(deadline.into(), reply).await {
+        match timeout_at(deadline, reply).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(Circumstance::Lost),
             Err(_) => Err(Circumstance::CommitTimeout),
@@ -231,7 +231,7 @@ impl Inner {
         }
         let mut changes = self.shared.leader_changes();
         let until = deadline.min(now + LEADER_PAUSE);
-        let _ = timeout_at(until.into(), changes.changed()).await;
+        let _ = timeout_at(until, changes.changed()).await;
         Ok(())
     }
 

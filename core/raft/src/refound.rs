@@ -22,6 +22,7 @@ use crate::opening::create_private;
 use crate::shared::{Applied, Shared};
 use crate::types::{LeaderId, Member, Membership, StoredMembership, Vote};
 use crate::wal::{self, Wal};
+use crate::world;
 
 /// What the new directory begins with.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +76,7 @@ pub async fn refound(
         next += entries.len().max(1) as u64;
     }
 
-    let cluster = rand::random::<u128>().max(1);
+    let cluster = world::random::<u128>().max(1);
     let (member, applied, membership) = {
         let applied = shared.read();
         let known = applied.membership.membership().get_node(&old.node).cloned();

@@ -11,6 +11,7 @@ use openraft::raft::ClientWriteResult;
 use openraft::{OptionalSend, RaftTypeConfig};
 
 use crate::key::PublicKey;
+use crate::world;
 
 /// Identity of a node. 1–100 for the members a cluster was born with, afterwards the log index of the
 /// entry that admitted the node plus 100. Never reused, not even after removal.
@@ -81,7 +82,7 @@ impl RaftTypeConfig for Types {
     type Payload = openraft::EntryPayload<Payload, NodeId, Member>;
     type Entry =
         openraft::impls::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
-    type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
+    type AsyncRuntime = world::Runtime;
     type Responder<T>
         = Respond<T>
     where

@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
-use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use crate::inner::Inner;
 use crate::leader::{clocks, level, settings};
 use crate::peers::LEADER_SILENCE;
 use crate::types::NodeId;
+use crate::world;
 
 /// How often waits are looked through for those that are late.
 const SWEEP: Duration = Duration::from_millis(20);
@@ -71,7 +72,7 @@ pub async fn sweep(node: Arc<Inner>) {
     let mut tick = tokio::time::interval(SWEEP);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut leading_since = None;
-    let mut saving: Option<JoinHandle<()>> = None;
+    let mut saving: Option<world::Task<()>> = None;
     for round in 1_u64.. {
         tick.tick().await;
         let now = Instant::now();
@@ -107,9 +108,9 @@ pub async fn sweep(node: Arc<Inner>) {
             node.shared.fail(&format!("consensus has stopped: {error}"));
         }
         // A disk may take its time, and everybody's requests are on this thread.
-        if saving.as_ref().is_none_or(JoinHandle::is_finished) {
+        if saving.as_ref().is_none_or(world::Task::is_finished) {
             let seen = node.peers_seen.clone();
-            saving = Some(tokio::task::spawn_blocking(move || {
+            saving = Some(world::spawn_blocking(move || {
                 if let Err(error) = seen.save() {
                     tracing::warn!(%error, "cannot write down what peers have acknowledged");
                 }

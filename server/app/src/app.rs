@@ -3,14 +3,16 @@
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::{Code, Span};
 use coracle_host::Config;
 use coracle_host::reminder::Reminder;
 use coracle_raft::node::Node;
+use coracle_raft::world;
 use coracle_store::{Revision, SessionId, Store};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::fault::Fault;
 use crate::group::Divisions;
@@ -180,7 +182,7 @@ impl App {
 /// A new random session id.
 #[must_use]
 pub fn draw_session() -> SessionId {
-    SessionId((rand::random::<u64>() >> 1).max(1))
+    SessionId((world::random::<u64>() >> 1).max(1))
 }
 
 /// A counter with a bound.

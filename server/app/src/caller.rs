@@ -1,9 +1,8 @@
 //! Who asks: in whose name, under which guards and key, since when, and until when an answer is owed.
 
-use std::time::Instant;
-
 use coracle_store::command::Condition;
 use coracle_store::{Action, ClaimId, Command, Idempotency, Principal};
+use tokio::time::Instant;
 
 /// See the module.
 #[derive(Debug, Clone)]

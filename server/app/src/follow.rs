@@ -8,10 +8,11 @@ mod families;
 mod keys;
 
 use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_raft::node::Watch;
 use coracle_store::Revision;
+use tokio::time::Instant;
 
 use crate::read::{Freshness, quiet_up_to};
 use crate::rest::{Leave, Woken};

@@ -5,6 +5,7 @@
 //! one thing, so either the retry has the messages and nothing goes back, or it learns that they did.
 
 use coracle_raft::node::Circumstance;
+use coracle_raft::world;
 use coracle_recipes as recipes;
 use coracle_store::{Action, Outcome};
 
@@ -37,7 +38,7 @@ impl App {
     ) -> Result<HandedOut, Fault> {
         let (app, operation) = (self.clone(), operation.encode());
         // A task of its own outlives a caller that goes away; its answer is dropped then, and takes itself back.
-        let task = tokio::spawn(async move {
+        let task = world::spawn(async move {
             let back = caller.taking_back();
             let done = app.write(caller, operation).await?.any_recipe()?;
             // Whether the first request was answered only that one knows.

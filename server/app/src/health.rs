@@ -1,9 +1,8 @@
 //! ② Whether this node works, whether it takes requests, and what it has.
 
-use std::time::Instant;
-
 use coracle_raft::node::{Circumstance, Figures};
 use coracle_store::{Family, HistorySize};
+use tokio::time::Instant;
 
 use crate::App;
 

@@ -10,11 +10,11 @@ mod keeping;
 mod pace;
 
 use std::future::Future;
-use std::time::Instant;
 
 use coracle_api::{Code, Span};
 use coracle_recipes::lock::Mode;
 use coracle_store::{Cause, Revision, SessionId, Step, Timestamp, session};
+use tokio::time::Instant;
 
 use crate::claim::Standing;
 use crate::renewals::{NOT_RENEWED, Renewal, Renewed, SESSION_EXPIRED};

@@ -3,13 +3,15 @@
 //! An object may have a great deal, such as a lock with ten thousand waiters. The state is locked for a bounded number of
 //! rows at a time, so that nobody who writes has to wait for a reader.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::Code;
 use coracle_raft::Node;
+use coracle_raft::world;
 use coracle_recipes as recipes;
 use coracle_store::{Excerpt, HistoryError, Key, Revision, Selection, Store, View};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use crate::{App, Fault};
 
@@ -169,12 +171,7 @@ impl<T> One<T> {
 pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     static TURN: Semaphore = Semaphore::const_new(1);
     let _turn = TURN.acquire().await;
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The node stops, and so does whoever waits for this.
-        Err(_) => std::future::pending().await,
-    }
+    world::aside(work).await
 }
 
 /// All keys of an object, taken in slices.

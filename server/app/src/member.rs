@@ -1,13 +1,14 @@
 //! ② Members of the cluster: admitted as learners, given a vote, made the leader, removed. And where this one is found.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::Code;
 use coracle_host::addresses::{self, Told};
 use coracle_raft::node::{MemberError, MemberStatus};
 use coracle_raft::types::Member;
 use coracle_store::Action;
+use tokio::time::Instant;
 
 use crate::write::Done;
 use crate::{App, Caller, Fault};

@@ -1,10 +1,9 @@
 //! Objects deleted by how their names begin.
 
-use std::time::Instant;
-
 use coracle_api::Code;
 use coracle_recipes::{Forgotten, Named, Verb};
 use coracle_store::{Level, Store};
+use tokio::time::Instant;
 
 use crate::write::Done;
 use crate::{App, Caller, Fault};

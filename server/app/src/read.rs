@@ -2,12 +2,14 @@
 //! [`crate::look`], or the family.
 
 use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::{Code, Span};
 use coracle_raft::node::{Circumstance, Node, Watch};
+use coracle_raft::world;
 use coracle_store::{HistoryError, Revision, Selection, Store};
 use futures::FutureExt;
+use tokio::time::Instant;
 
 use crate::rest::{Leave, Woken};
 use crate::soon::Soon;
@@ -292,7 +294,7 @@ fn touched_next(store: &Store, selection: &Selection, after: Revision) -> Result
 
 /// Up to 1/16 longer, so that the polls of many clients do not stay in step.
 fn jittered(wait: Duration) -> Duration {
-    wait + wait.mul_f64(rand::random::<f64>() / 16.0)
+    wait + wait.mul_f64(world::random::<f64>() / 16.0)
 }
 
 #[cfg(test)]

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_raft::node::RenewError;
 use coracle_store::SessionId;
+use tokio::time::Instant;
 
 use crate::App;
 

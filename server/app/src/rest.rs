@@ -2,11 +2,11 @@
 
 use std::future::{Future, poll_fn};
 use std::task::Poll;
-use std::time::Instant;
 
 use coracle_api::{ByeReason, Code};
 use coracle_raft::node::{Node, Watch};
 use coracle_store::Selection;
+use tokio::time::Instant;
 
 use crate::{App, Fault};
 
@@ -34,7 +34,7 @@ impl App {
     pub async fn rest<T>(&self, change: impl Future<Output = T>, until: Option<Instant>) -> Woken<T> {
         let moment = async {
             match until {
-                Some(until) => tokio::time::sleep_until(until.into()).await,
+                Some(until) => tokio::time::sleep_until(until).await,
                 None => std::future::pending().await,
             }
         };

@@ -5,6 +5,7 @@ mod pools;
 mod read;
 
 use coracle_api::{Code, Span};
+use coracle_raft::world;
 use coracle_recipes::service::{
     self, Census, Instance, Liveness, Named, Operation, Outcome, Register, Settings,
 };
@@ -17,7 +18,7 @@ use crate::write::Done;
 use crate::{App, Caller, Fault};
 
 pub use living::{renew, report};
-pub use pools::{Pools, aside};
+pub use pools::Pools;
 pub use read::{Instances, all, changes_of, instance, instances, not_found, pick, read, wait};
 
 /// How services are listed; also those that are nothing but a name.
@@ -74,7 +75,7 @@ pub fn draw_id(caller: &Caller) -> Box<str> {
     let named = |call: &Idempotency| {
         xxh3_64_with_seed(format!("{}\n{}", caller.principal.0, call.key).as_bytes(), call.fingerprint)
     };
-    format!("{:016x}", caller.idempotency.as_ref().map_or_else(rand::random, named)).into()
+    format!("{:016x}", caller.idempotency.as_ref().map_or_else(world::random, named)).into()
 }
 
 /// Register an instance, or replace what it said of itself.

@@ -1,9 +1,11 @@
 //! ② What takes an entry back if its caller goes away before it is answered.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use coracle_raft::world;
 use coracle_recipes as recipes;
 use coracle_store::{Action, Asker, Claiming, Operation, SessionId, Stake, Step};
+use tokio::time::Instant;
 
 use crate::{App, Caller};
 
@@ -114,11 +116,11 @@ impl App {
 impl Drop for Withdrawal {
     fn drop(&mut self) {
         if let Some(undo) = self.undo.take()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+            && tokio::runtime::Handle::try_current().is_ok()
         {
             let under_way = self.app.withdrawals.subscribe();
             let taken_back = take_back(self.app.clone(), self.caller.clone(), undo, self.grace);
-            runtime.spawn(async move {
+            world::spawn(async move {
                 taken_back.await;
                 drop(under_way);
             });

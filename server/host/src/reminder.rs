@@ -1,7 +1,9 @@
 //! A line for the log about something that lasts: said at once when it is new, then every ten seconds.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 const PAUSE: Duration = Duration::from_secs(10);
 

@@ -1,7 +1,7 @@
 //! ① For operators and for their tools: is it alive, is it ready, what are its limits, what has it done.
 
 use std::fmt::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::{self as api, Span};
 use coracle_app::health::Checks;
@@ -11,6 +11,7 @@ use coracle_raft::node::Status;
 use coracle_recipes::{queue, topic};
 use coracle_store::limits;
 use http::{HeaderValue, StatusCode, header};
+use tokio::time::Instant;
 
 use crate::ask::body::JSON_BYTES;
 use crate::ask::call::{Call, WAIT_MAX};

@@ -205,7 +205,7 @@ impl Server {
 
 /// Make another voter the leader, if this node leads and one can.
 async fn hand_over(node: &Node, within: Duration) {
-    if let Err(error) = node.let_another_lead(std::time::Instant::now() + within).await {
+    if let Err(error) = node.let_another_lead(Instant::now() + within).await {
         tracing::warn!(?error, "leadership could not be handed over");
     }
 }

@@ -10,7 +10,7 @@ use super::storage::{Paced, Storage};
 use super::view::View;
 use super::{Error, FORMAT, Options, Position};
 use crate::files;
-use crate::priority;
+use crate::world::priority;
 
 type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
 

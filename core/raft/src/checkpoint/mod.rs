@@ -39,7 +39,8 @@ pub use self::staged::Staged;
 pub use self::storage::Storage;
 use self::view::View;
 pub use self::writer::{Checkpointer, Successive};
-use crate::{files, priority};
+use crate::files;
+use crate::world::priority;
 
 /// Version of the layout: of CURRENT, the tables, the row checksum, the position, and the rows themselves.
 pub const FORMAT: u32 = 2;

@@ -10,7 +10,7 @@ use coracle_store::checkpoint::{self, Row, RowCursor, RowSource};
 use super::database::{RowRef, Rows};
 use super::view::Stored;
 use super::{Checkpoint, Error, Position};
-use crate::priority;
+use crate::world::priority;
 
 impl Checkpoint {
     /// Readers go on in the old file until they are done.

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use redb::{BackendError, StorageBackend};
 
 use crate::files::{Files, Open};
-use crate::priority;
+use crate::world::priority;
 
 /// Opens database files. [`Files`] in production; tests put a disk of their own here that fails, runs full or
 /// forgets what was not synced.

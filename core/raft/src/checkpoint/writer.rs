@@ -3,16 +3,15 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread::{self, JoinHandle};
+use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
 
 use coracle_store::Delta;
 use coracle_store::checkpoint::RowSource;
 
 use super::{Checkpoint, Error, Extent, Position};
-use crate::priority;
 use crate::types::LogId;
+use crate::world::{self, priority};
 
 /// How long to wait before looking again whether a disk has room.
 const FULL_RETRY: Duration = Duration::from_secs(1);
@@ -43,13 +42,24 @@ struct Job<R> {
 pub struct Checkpointer<R> {
     jobs: mpsc::Sender<Job<R>>,
     shared: Arc<Shared>,
-    thread: JoinHandle<()>,
+    /// Dropped after `jobs`, so that the thread finds the queue closed.
+    last_ring: LastRing,
+    thread: world::Thread,
+}
+
+struct LastRing(Arc<Shared>);
+
+impl Drop for LastRing {
+    fn drop(&mut self) {
+        self.0.bell.ring();
+    }
 }
 
 #[derive(Default)]
 struct Shared {
     pending: AtomicUsize,
     full: AtomicBool,
+    bell: world::Bell,
 }
 
 impl<R: Successive + Send + 'static> Checkpointer<R> {
@@ -61,8 +71,8 @@ impl<R: Successive + Send + 'static> Checkpointer<R> {
         let (jobs, queue) = mpsc::channel();
         let shared = Arc::new(Shared::default());
         let work = Work { checkpoint, shared: shared.clone(), unwritten: None, failed: false };
-        let thread = thread::Builder::new().name("checkpoint".to_owned()).spawn(move || work.run(&queue))?;
-        Ok(Self { jobs, shared, thread })
+        let thread = world::Thread::start("checkpoint", work.run(queue))?;
+        Ok(Self { jobs, last_ring: LastRing(shared.clone()), shared, thread })
     }
 
     /// Write rows (they are made, and let go, on the checkpoint thread) and move to `position`. `done` runs on that
@@ -91,6 +101,7 @@ impl<R: Successive + Send + 'static> Checkpointer<R> {
             self.shared.pending.fetch_sub(1, Ordering::AcqRel);
             (job.done)(Err(Error::Stopped));
         }
+        self.shared.bell.ring();
     }
 
     /// Jobs submitted and not yet reported. Take the next delta when this is zero: what changes meanwhile is
@@ -107,9 +118,9 @@ impl<R: Successive + Send + 'static> Checkpointer<R> {
     }
 
     /// Write what has been submitted and end the thread. Blocks.
-    pub fn stop(self) {
-        drop(self.jobs);
-        let _ = self.thread.join();
+    pub fn stop(mut self) {
+        drop((self.jobs, self.last_ring));
+        self.thread.join();
     }
 }
 
@@ -123,20 +134,20 @@ struct Work<R> {
 }
 
 impl<R: Successive> Work<R> {
-    fn run(mut self, queue: &mpsc::Receiver<Job<R>>) {
+    async fn run(mut self, queue: mpsc::Receiver<Job<R>>) {
         // On a busy machine a checkpoint takes longer, instead of everybody else.
         priority::give_way();
         loop {
             let in_order = self.failed || self.keep_order();
-            let job = if in_order {
-                queue.recv().map_err(|_| RecvTimeoutError::Disconnected)
-            } else {
-                queue.recv_timeout(FULL_RETRY)
-            };
-            match job {
-                Ok(job) => self.write(job),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
+            match queue.try_recv() {
+                Ok(job) => {
+                    world::disk_time().await;
+                    self.write(job);
+                }
+                Err(TryRecvError::Empty) => {
+                    _ = self.shared.bell.wait((!in_order).then_some(FULL_RETRY)).await;
+                }
+                Err(TryRecvError::Disconnected) => return,
             }
         }
     }

@@ -18,7 +18,7 @@ pub use native::Native;
 /// The file system of the machine that the caller runs on.
 #[must_use]
 pub fn current() -> Arc<dyn Files> {
-    native()
+    crate::world::simulated().map_or_else(native, |process| process.files())
 }
 
 /// How a file is opened. All but the first are for reading and writing.

@@ -5,7 +5,9 @@
 //! there is. It ends when the member has caught up, is silent, or the log takes as much of the disk as is left free.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::inner::Inner;
 use crate::types::NodeId;

@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::RaftMetrics;
+use tokio::time::Instant;
 
 use super::behind::Behind;
 use crate::checkpoint::{self, Extent, Position};

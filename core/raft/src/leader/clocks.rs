@@ -4,16 +4,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
 
-use crate::clock::{reached_by_majority, wall};
+use crate::clock::reached_by_majority;
 use crate::forward::{Answer, Ask, Failure, Request};
 use crate::inner::Inner;
 use crate::types::{NodeId, StoredMembership};
+use crate::world::wall;
 
 /// How often the leader looks at the clocks.
 const TICK: Duration = Duration::from_secs(1);

@@ -8,10 +8,11 @@
 //! the renewal that ends it. Private sessions are not: nobody may ever mean to renew them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_store::command::Expiry;
 use coracle_store::{Session, SessionId};
+use tokio::time::Instant;
 
 /// How soon to doubt a session again, if the entry that does has not come to be applied.
 const DOUBT_AGAIN: Duration = Duration::from_secs(1);

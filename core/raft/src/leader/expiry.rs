@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_store::{
     Action, Command, Event, Family, Outcome, Principal, Revision, Selection, Session, limits,
@@ -10,7 +10,7 @@ use coracle_store::{
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::deadlines::{Deadlines, Due};
 use crate::inner::Inner;

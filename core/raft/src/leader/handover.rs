@@ -1,7 +1,9 @@
 //! A leader whose disk is full stops the writes of everybody: it lets another lead.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::inner::Inner;
 

@@ -1,9 +1,10 @@
 //! History that is over its bounds: the leader proposes what to forget.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_store::{Action, Command, Millis, Principal, Revision, Store, Timestamp};
+use tokio::time::Instant;
 
 use crate::inner::Inner;
 

@@ -4,17 +4,18 @@
 //! cluster does not wait for members that are still to come: an older build is refused there as a peer.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_store::{Action, Command, Level, Principal, Revision};
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::forward::{Answer, Ask, Failure, Request};
 use crate::inner::Inner;
 use crate::node::Circumstance;
 use crate::types::{NodeId, Payload};
+use crate::world;
 
 /// How often members are asked that could not be asked before, or were too old.
 const TICK: Duration = Duration::from_secs(1);
@@ -60,7 +61,7 @@ enum Raised {
 
 async fn raise(node: &Inner, patience: Duration) -> Raised {
     let level = || node.shared.read().store.level();
-    if level() >= Level::NEWEST {
+    if level() >= world::newest_level() {
         return Raised::Done;
     }
     let (common, behind) = common(node, patience, is_new(node)).await;
@@ -91,11 +92,11 @@ async fn common(node: &Inner, patience: Duration, is_new: bool) -> (Level, NodeI
         let level = match node.ask(peer, &Request::Ask(Ask::Level), Instant::now() + patience).await {
             Ok(Answer::Level(level)) => level,
             Ok(Answer::Failed(Failure::NotLeader)) | Err(Circumstance::CommitTimeout) if is_new => {
-                Level::NEWEST
+                world::newest_level()
             }
             _ => Level::FIRST,
         };
         (level, peer)
     }));
-    known.await.into_iter().fold((Level::NEWEST, node.id), std::cmp::min)
+    known.await.into_iter().fold((world::newest_level(), node.id), std::cmp::min)
 }

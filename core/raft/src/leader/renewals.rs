@@ -4,14 +4,16 @@
 //! successor does not count: the successor gives every session its full time when it takes over, which is later.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_store::{Millis, SessionId};
+use tokio::time::Instant;
 
 use super::deadlines::Renewal;
 use crate::forward::{Answer, Failure};
 use crate::gather::{ALL, Gather};
 use crate::inner::Inner;
+use crate::world;
 
 /// How soon to look again at a session whose expiry is being decided.
 const EXPIRING_PAUSE: Duration = Duration::from_millis(20);
@@ -93,7 +95,7 @@ fn settle(node: &Arc<Inner>, batch: Vec<Waiting>) {
     }
     if !later.is_empty() {
         let node = node.clone();
-        tokio::spawn(async move {
+        world::spawn(async move {
             tokio::time::sleep(EXPIRING_PAUSE).await;
             for renewal in later {
                 node.renewals.put(renewal);

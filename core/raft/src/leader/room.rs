@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::checkpoint::Extent;
 use crate::inner::Inner;
+use crate::world;
 
 const TICK: Duration = Duration::from_millis(100);
 
@@ -25,7 +26,7 @@ pub async fn run(node: Arc<Inner>) {
         }
         let extent = Extent { log, whole: node.shared.read().bytes() };
         let disk = node.disk.clone();
-        let _ = tokio::task::spawn_blocking(move || disk.measure(extent)).await;
+        let _ = world::spawn_blocking(move || disk.measure(extent)).await;
         seen = Some(log);
     }
 }

@@ -4,7 +4,7 @@
 //! build does not say what it is started with: with one among the voters flags change nothing.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_store::command::Condition;
 use coracle_store::{Action, Command, Idempotency, Millis, Principal, Reply, Revision, Settings};
@@ -12,7 +12,7 @@ use futures::future::join_all;
 use minicbor::{Decode, Encode};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{OwnedMutexGuard, oneshot};
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::forward::{Answer, Ask, Failure, Request};
 use crate::inner::Inner;
@@ -215,7 +215,7 @@ async fn catch_up(node: &Inner, deadline: Instant) -> Result<(), Circumstance> {
 
 /// Whoever has the turn sees what all before him have changed.
 async fn take_turn(node: &Inner, deadline: Instant) -> Result<OwnedMutexGuard<()>, Circumstance> {
-    let turn = timeout_at(deadline.into(), node.settling.clone().lock_owned()).await;
+    let turn = timeout_at(deadline, node.settling.clone().lock_owned()).await;
     let turn = turn.map_err(|_| Circumstance::Overloaded)?;
     catch_up(node, deadline).await?;
     Ok(turn)
@@ -233,7 +233,7 @@ async fn propose(
         drop(turn);
         let _ = done.send(result);
     });
-    let reply = timeout_at(deadline.into(), reply).await.map_err(|_| Circumstance::CommitTimeout)?;
+    let reply = timeout_at(deadline, reply).await.map_err(|_| Circumstance::CommitTimeout)?;
     let reply = reply.unwrap_or(Err(Circumstance::Lost))?;
     if let (Ok(_), false, Action::Configure(settings)) = (&reply.result, reply.replayed, &command.action) {
         tracing::info!(

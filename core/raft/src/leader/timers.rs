@@ -1,9 +1,10 @@
 //! Timers: the leader looks at what the program waits for, and puts the passing of time into the log.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_store::{Action, Command, Principal};
+use tokio::time::Instant;
 
 use crate::inner::Inner;
 

@@ -1,9 +1,9 @@
 //! Why there is no leader, for whoever looks at this node: which voters are missing, and where they were looked for.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::inner::Inner;
 

@@ -6,20 +6,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_store::{Action, Command, Principal};
 use futures::future::join_all;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{FOUNDERS, is_loopback};
 use crate::forward::{Answer, Ask, Failure, Request};
 use crate::inner::Inner;
 use crate::node::{Circumstance, MemberError, MemberStatus};
 use crate::types::{Member, NodeId, Payload, Types};
+use crate::world;
 
 /// A member that lags by no more entries than this counts as one that can go on.
 const CAUGHT_UP: u64 = 1000;
@@ -38,8 +39,8 @@ impl Inner {
     /// Change the membership here, on the leader. Nobody who waits for it can stop it by going away.
     pub async fn change_members_here(self: &Arc<Self>, ask: Ask, deadline: Instant) -> Answer {
         let node = self.clone();
-        let change = tokio::spawn(async move {
-            let turn = timeout_at(deadline.into(), node.changing.lock()).await;
+        let change = world::spawn(async move {
+            let turn = timeout_at(deadline, node.changing.lock()).await;
             let _turn = turn.map_err(|_| MemberError::Busy)?;
             match ask {
                 Ask::Admit(member) => node.admit_here(member, deadline).await,
@@ -51,7 +52,7 @@ impl Inner {
             }
         });
         let lost = |circumstance| Err(MemberError::Circumstance(circumstance));
-        let result = match timeout_at(deadline.into(), change).await {
+        let result = match timeout_at(deadline, change).await {
             Ok(ended) => ended.unwrap_or_else(|_| lost(Circumstance::Lost)),
             Err(_) => lost(Circumstance::CommitTimeout),
         };
@@ -181,7 +182,7 @@ impl Inner {
                 _ => {}
             }
             let late = |_| MemberError::Circumstance(Circumstance::CommitTimeout);
-            drop(timeout_at(deadline.into(), changes.changed()).await.map_err(late)?);
+            drop(timeout_at(deadline, changes.changed()).await.map_err(late)?);
         }
     }
 

@@ -9,10 +9,11 @@ mod vote;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
 
 use crate::forward::{Answer, Ask};
 use crate::inner::Inner;

@@ -2,12 +2,12 @@
 //! and the beginning of their history. Nothing of consensus is taken from a member before that is known to be ours.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use minicbor::{Decode, Encode};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::FOUNDERS;
 use super::notice::Notice;

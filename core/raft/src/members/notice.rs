@@ -5,9 +5,9 @@
 use coracle_store::Timestamp;
 use minicbor::{Decode, Encode};
 
-use crate::clock::wall;
 use crate::key::{Key, PublicKey, Signature, signed};
 use crate::types::{Member, NodeId};
+use crate::world::wall;
 
 /// Where a member says that it is.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -1,7 +1,9 @@
 //! A node that was told to vote when it joined asks for its vote as soon as it has caught up.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::forward::Ask;
 use crate::inner::Inner;

@@ -5,11 +5,11 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::{Context, Poll};
-use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::counters::{Counters, Traffic};
 use super::dial::{Dial, DialError};
@@ -18,11 +18,11 @@ use super::link::Link;
 use super::link_state::Done;
 use super::reject::Reject;
 use super::service::Local;
-use super::stream::Stream;
 use super::tls::{Connector, PeerTls, TlsError};
 use super::whereabouts::Whereabouts;
 use super::wire::{FrameReader, Kind};
 use crate::types::{Member, NodeId};
+use crate::world::Connection;
 
 /// Why a request has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -153,7 +153,7 @@ impl Peers {
         encode: impl FnOnce(&mut Vec<u8>),
         done: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
     ) {
-        self.call(to, Class::Forward, Kind::Forward, deadline.into(), encode, Box::new(done));
+        self.call(to, Class::Forward, Kind::Forward, deadline, encode, Box::new(done));
     }
 
     /// As [`forward`](Self::forward), for callers that wait. The request is queued by the call itself, not by the
@@ -162,7 +162,7 @@ impl Peers {
     /// # Errors
     /// See [`CallError`].
     pub fn ask(&self, to: NodeId, deadline: Instant, encode: impl FnOnce(&mut Vec<u8>)) -> Answer {
-        self.request(to, Class::Forward, Kind::Forward, deadline.into(), encode)
+        self.request(to, Class::Forward, Kind::Forward, deadline, encode)
     }
 
     pub(super) fn request(
@@ -212,7 +212,7 @@ impl Peers {
     pub(super) async fn dial_snapshot(
         &self,
         to: NodeId,
-    ) -> Result<(FrameReader<Stream>, Arc<Counters>), DialError> {
+    ) -> Result<(FrameReader<Connection>, Arc<Counters>), DialError> {
         let peer = read(&self.0.known).members.get(&to).map(|p| (p.whereabouts.clone(), p.snapshots.clone()));
         let unknown = || std::io::Error::new(std::io::ErrorKind::NotFound, "not a known member");
         let (whereabouts, counters) = peer.ok_or_else(unknown)?;

@@ -10,20 +10,19 @@ use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::address::Address;
 use super::hello::{Class, Hello, Opening};
 use super::reject::Reject;
 use super::service::Local;
-use super::stream::Stream;
 use super::tls::Connector;
 use super::twin;
 use super::welcome::again;
 use super::whereabouts::Whereabouts;
 use super::wire::{FrameReader, Kind};
 use crate::types::NodeId;
+use crate::world::{Connection, Socket};
 
 /// Time for TCP, for TLS, for both greetings, and for what they call for. A path that has just healed is tried again this soon.
 const STEP: Duration = Duration::from_millis(1500);
@@ -50,7 +49,7 @@ impl From<io::Error> for DialError {
 
 /// A connection, and where it leads.
 pub struct Reached {
-    pub reader: FrameReader<Stream>,
+    pub reader: FrameReader<Connection>,
     pub place: Arc<Address>,
     pub process: u64,
 }
@@ -108,16 +107,17 @@ impl Dial {
         &self,
         place: &Address,
         address: SocketAddr,
-    ) -> Result<FrameReader<Stream>, DialError> {
-        let tcp = within_step(async { Ok(TcpStream::connect(address).await?) }).await?;
-        let stream = within_step(async { Ok(self.connector.connect(&place.address, tcp).await?) }).await?;
+    ) -> Result<FrameReader<Connection>, DialError> {
+        let socket = within_step(async { Ok(Socket::connect(address).await?) }).await?;
+        let secured = socket.secure(|tcp| self.connector.connect(&place.address, tcp));
+        let stream = within_step(async { Ok(secured.await?) }).await?;
         Ok(FrameReader::new(stream))
     }
 
     /// Greet and judge who answers.
     async fn greet(
         &self,
-        reader: &mut FrameReader<Stream>,
+        reader: &mut FrameReader<Connection>,
         place: &Arc<Address>,
         member: &Whereabouts,
         class: Class,
@@ -154,7 +154,7 @@ impl Dial {
     /// Say hello, as often as the peer asks, and hear its.
     pub async fn exchange(
         &self,
-        reader: &mut FrameReader<Stream>,
+        reader: &mut FrameReader<Connection>,
         hello: impl Fn() -> Hello,
     ) -> Result<Hello, DialError> {
         for _ in 0..GREETINGS_MAX {
@@ -203,7 +203,7 @@ pub async fn first<T>(
     }
 }
 
-async fn hang_up<T>(stream: &mut Stream, reject: Reject) -> Result<T, DialError> {
+async fn hang_up<T>(stream: &mut Connection, reject: Reject) -> Result<T, DialError> {
     let mut out = Vec::new();
     reject.put(&mut out);
     stream.write_all(&out).await?;

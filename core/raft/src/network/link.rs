@@ -21,6 +21,7 @@ use super::reject::Reject;
 use super::service::Local;
 use super::whereabouts::Whereabouts;
 use super::wire::{Frame, Kind, Reader, put_frame};
+use crate::world;
 
 pub struct Link {
     to: Arc<Whereabouts>,
@@ -68,7 +69,8 @@ impl Link {
         if matches!(state.phase, Phase::Idle | Phase::Down { .. }) {
             let stop = Arc::new(Notify::new());
             state.phase = Phase::Connecting(stop.clone());
-            runtime.spawn(self.clone().run(dial.clone(), stop));
+            let _entered = runtime.enter();
+            world::spawn(self.clone().run(dial.clone(), stop));
         }
         drop(state);
         self.counters.queued();

@@ -147,11 +147,11 @@ impl<S: Outgoing> Connection<S> {
 
 impl Peers {
     /// The newest term that a peer knows of, asked with an append that brings nothing: every build can answer that.
-    pub async fn newest_term(&self, peer: NodeId, vote: Vote, deadline: std::time::Instant) -> Option<u64> {
+    pub async fn newest_term(&self, peer: NodeId, vote: Vote, deadline: Instant) -> Option<u64> {
         let nothing =
             AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         let put = |out: &mut Vec<u8>| m::put_append(out, &nothing);
-        let answer = self.request(peer, Class::Control, Kind::Append, deadline.into(), put).await.ok()?;
+        let answer = self.request(peer, Class::Control, Kind::Append, deadline, put).await.ok()?;
         let newest = match m::append_response(&answer).ok()? {
             AppendEntriesResponse::HigherVote(higher) => higher,
             _ => vote,

@@ -13,7 +13,6 @@ use std::time::Duration;
 use futures::future::Either;
 use futures::stream::{FuturesUnordered, StreamExt};
 use rustix::process::{Resource, getrlimit};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{interval, sleep, timeout};
 
@@ -29,6 +28,7 @@ use super::snapshot;
 use super::tls::{Acceptor, PeerTls, TlsError};
 use super::welcome::Welcome;
 use super::wire::{Frame, Kind, Reader};
+use crate::world::{self, Listener, Socket};
 
 /// Requests of one connection that Raft has not answered.
 const IN_FLIGHT: usize = 128;
@@ -79,14 +79,15 @@ impl Server {
     /// # Panics
     /// If the listener has no local address.
     pub fn start<S: Service>(
-        listener: TcpListener,
+        listener: impl Into<Listener>,
         tls: Option<&PeerTls>,
         limits: Limits,
         peers: Peers,
         service: Arc<S>,
     ) -> Result<Self, TlsError> {
         let acceptor = tls.map_or(Ok(Acceptor::plain()), |tls| tls.server().map(Acceptor::tls))?;
-        let address = listener.local_addr().expect("a listener is bound");
+        let listener = listener.into();
+        let address = listener.address().expect("a listener is bound");
         let counters = Arc::<Counters>::default();
         let (closed, close) = watch::channel(false);
         let local = peers.dial().local.clone();
@@ -97,7 +98,7 @@ impl Server {
             service,
             counters: counters.clone(),
         });
-        tokio::spawn(accept(listener, shared, close));
+        world::spawn(accept(listener, shared, close));
         Ok(Self { address, counters, closed })
     }
 
@@ -118,7 +119,11 @@ impl Server {
     }
 }
 
-async fn accept<S: Service>(listener: TcpListener, shared: Arc<Shared<S>>, mut close: watch::Receiver<bool>) {
+async fn accept<S: Service>(
+    mut listener: Listener,
+    shared: Arc<Shared<S>>,
+    mut close: watch::Receiver<bool>,
+) {
     let places = Arc::new(Semaphore::new(shared.limits.connections));
     loop {
         let accepted = tokio::select! {
@@ -126,7 +131,7 @@ async fn accept<S: Service>(listener: TcpListener, shared: Arc<Shared<S>>, mut c
             _ = close.wait_for(|closed| *closed) => return,
             accepted = listener.accept() => accepted,
         };
-        let (tcp, address) = match accepted {
+        let (socket, address) = match accepted {
             Ok(accepted) => accepted,
             Err(e) => {
                 // Out of descriptors, most likely: it may pass.
@@ -140,11 +145,11 @@ async fn accept<S: Service>(listener: TcpListener, shared: Arc<Shared<S>>, mut c
             continue;
         };
         let (shared, mut close) = (shared.clone(), close.clone());
-        tokio::spawn(async move {
+        world::spawn(async move {
             let end = tokio::select! {
                 biased;
                 _ = close.wait_for(|closed| *closed) => Ok(()),
-                end = shared.serve(tcp, address) => end,
+                end = shared.serve(socket, address) => end,
             };
             if let Err(e) = end {
                 tracing::debug!(%address, "connection from a peer ended: {e}");
@@ -164,8 +169,8 @@ impl Drop for ClosesOut {
 }
 
 impl<S: Service> Shared<S> {
-    async fn serve(&self, tcp: TcpStream, address: SocketAddr) -> io::Result<()> {
-        let greeted = timeout(self.limits.handshake, self.welcome.greet(tcp, address)).await;
+    async fn serve(&self, socket: Socket, address: SocketAddr) -> io::Result<()> {
+        let greeted = timeout(self.limits.handshake, self.welcome.greet(socket, address)).await;
         let Some((reader, hello)) = greeted.map_err(|_| io::ErrorKind::TimedOut)?? else { return Ok(()) };
         self.counters.connected();
         let out = ClosesOut(Out::new(self.counters.clone()));

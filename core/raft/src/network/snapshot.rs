@@ -13,7 +13,6 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::RPCTypes;
 use openraft::raft::SnapshotResponse;
 use tokio::io::AsyncWriteExt;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::client::Peers;
@@ -25,6 +24,7 @@ use super::reject::Reject;
 use super::service::{RaftService, Service};
 use super::wire::{Frame, Kind, Reader, Writer, put_frame};
 use crate::types::{NodeId, SnapshotMeta, Types, Vote};
+use crate::world;
 
 /// Time for one chunk to be taken by the peer, and for any sign of life while it installs.
 const PROGRESS: Duration = Duration::from_secs(15);
@@ -66,7 +66,7 @@ pub trait Incoming: Send + 'static {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    spawn_blocking(work).await.map_err(io::Error::other)?
+    world::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 /// Why a transfer failed, in openraft's words.

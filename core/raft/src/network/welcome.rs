@@ -8,18 +8,17 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 
 use super::client::Peers;
 use super::hello::{Hello, Opening};
 use super::reject::Reject;
 use super::seldom::Seldom;
 use super::service::Local;
-use super::stream::Stream;
 use super::tls::Acceptor;
 use super::twin;
 use super::wire::{FrameReader, Kind, put_frame};
 use crate::types::NodeId;
+use crate::world::{Connection, Socket};
 
 pub struct Welcome {
     pub acceptor: Acceptor,
@@ -36,10 +35,10 @@ impl Welcome {
     /// `None`: one side has hung up on the other.
     pub async fn greet(
         &self,
-        tcp: TcpStream,
+        socket: Socket,
         address: SocketAddr,
-    ) -> io::Result<Option<(FrameReader<Stream>, Hello)>> {
-        let stream = self.acceptor.accept(tcp).await?;
+    ) -> io::Result<Option<(FrameReader<Connection>, Hello)>> {
+        let stream = socket.secure(|tcp| self.acceptor.accept(tcp)).await?;
         let mut reader = FrameReader::new(stream);
         let Some(frame) = reader.next().await? else { return Ok(None) };
         let (judged, from) = match Opening::read(&frame)? {
@@ -72,7 +71,7 @@ impl Welcome {
 
     async fn judge(
         &self,
-        reader: &mut FrameReader<Stream>,
+        reader: &mut FrameReader<Connection>,
         hello: Hello,
         address: SocketAddr,
     ) -> io::Result<Result<Hello, Reject>> {
@@ -110,7 +109,7 @@ impl Welcome {
 
 /// A peer seems to have lost entries that it had. But it wrote its greeting before we looked, and may have stored
 /// them in between: only a greeting asked for now proves anything.
-pub async fn again(reader: &mut FrameReader<Stream>, seen: u64) -> io::Result<Result<Hello, Reject>> {
+pub async fn again(reader: &mut FrameReader<Connection>, seen: u64) -> io::Result<Result<Hello, Reject>> {
     let mut out = Vec::new();
     put_frame(&mut out, Kind::Again, 0, |_| {}).expect("empty");
     let stream = reader.get_mut();

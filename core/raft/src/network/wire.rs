@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadHalf, WriteHalf};
 
 use super::counters::{Counted, Counters};
-use super::stream::Stream;
+use crate::world::Connection;
 
 /// Largest kind, id and body together. Above the largest batch of log entries and the largest forwarded command.
 pub const FRAME_MAX: usize = 64 << 20;
@@ -124,10 +124,10 @@ pub fn retain_frames(out: &mut Vec<u8>, mut keep: impl FnMut(u64) -> bool) {
 }
 
 /// The two halves of a connection that has been greeted on.
-pub type Reader = FrameReader<Counted<ReadHalf<Stream>>>;
-pub type Writer = Counted<WriteHalf<Stream>>;
+pub type Reader = FrameReader<Counted<ReadHalf<Connection>>>;
+pub type Writer = Counted<WriteHalf<Connection>>;
 
-impl FrameReader<Stream> {
+impl FrameReader<Connection> {
     /// Read and write at the same time.
     pub fn split(self, counters: &Arc<Counters>) -> (Reader, Writer) {
         let Self { inner, buffer, partial, max } = self;

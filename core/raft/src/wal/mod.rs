@@ -29,7 +29,6 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 pub use high_water::Mark;
@@ -39,6 +38,7 @@ use self::queue::Shared;
 use crate::codec::{self, Input, Malformed};
 use crate::files::{self, Files};
 use crate::types::{LogId, NodeId, Vote};
+use crate::world;
 
 /// Whose log it is. Written into every segment and compared when the log is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -202,7 +202,7 @@ pub struct Wal {
 
 struct Inner {
     shared: Arc<Shared>,
-    thread: Option<JoinHandle<()>>,
+    thread: world::Thread,
     _lock: Box<dyn Any + Send + Sync>,
 }
 
@@ -225,11 +225,9 @@ impl Wal {
         })?;
         let (state, recovered) = recovery::recover(files, dir, options)?;
         let (shared, writer) = writer::prepare(state);
-        let thread = thread::Builder::new()
-            .name("wal".into())
-            .spawn(move || writer.run())
+        let thread = world::Thread::start("wal", writer.run())
             .map_err(|e| WalError::io("start the thread of the log", dir, e))?;
-        let inner = Inner { shared, thread: Some(thread), _lock: lock };
+        let inner = Inner { shared, thread, _lock: lock };
         Ok((Self { inner: Arc::new(inner) }, recovered))
     }
 
@@ -306,11 +304,7 @@ impl fmt::Debug for Wal {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.shared.close();
-        if let Some(thread) = self.thread.take()
-            && thread.thread().id() != thread::current().id()
-        {
-            // A panic of that thread has been reported as the failure of the log.
-            let _ = thread.join();
-        }
+        // A panic of that thread has been reported as the failure of the log.
+        self.thread.join();
     }
 }

@@ -6,7 +6,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::storage::IOFlushed;
 use tokio::sync::{oneshot, watch};
@@ -18,6 +18,7 @@ use super::stats::WalStats;
 use super::tail::Tail;
 use crate::codec;
 use crate::types::{Entry, LogId, Types, Vote};
+use crate::world::Bell;
 
 /// Who wants to hear of a sync.
 pub enum Waiter {
@@ -59,6 +60,13 @@ impl Batch {
         record::put(&mut self.bytes, kind, body)
     }
 
+    /// Tell those who wait that it is durable.
+    pub fn answer(&mut self) {
+        for waiter in self.waiters.drain(..) {
+            waiter.done(Ok(()));
+        }
+    }
+
     /// Empty it, keeping the buffers unless they have grown beyond use.
     pub fn clear(&mut self) {
         let mut bytes = std::mem::take(&mut self.bytes);
@@ -98,7 +106,7 @@ pub struct State {
 
 pub struct Shared {
     state: Mutex<State>,
-    pub wake: Condvar,
+    pub wake: Bell,
     pub stats: Arc<WalStats>,
     pub failed: watch::Sender<Option<Arc<str>>>,
     full: AtomicBool,
@@ -130,7 +138,7 @@ impl Shared {
         };
         Self {
             state: Mutex::new(state),
-            wake: Condvar::new(),
+            wake: Bell::default(),
             stats: Arc::default(),
             failed: watch::Sender::new(None),
             full: AtomicBool::new(false),
@@ -179,7 +187,7 @@ impl Shared {
 
     pub fn close(&self) {
         self.lock().closing = true;
-        self.wake.notify_all();
+        self.wake.ring();
     }
 
     /// Stop for good: nothing is accepted any more.
@@ -324,7 +332,7 @@ impl Shared {
     fn wake_writer(&self, state: &mut State) {
         if state.writer != Writer::Busy {
             state.writer = Writer::Busy;
-            self.wake.notify_one();
+            self.wake.ring();
         }
     }
 }

@@ -23,6 +23,7 @@ use super::record::Kind;
 use super::segment::Scan;
 use crate::codec;
 use crate::types::{Entry, LeaderId, LogId, Types, Vote};
+use crate::world;
 
 /// Most bytes of entries in one answer of `limited_get_log_entries`, unless one entry alone is larger.
 pub const PIECE: usize = 2 << 20;
@@ -36,7 +37,7 @@ impl Wal {
         let Found { range, on_disk, in_memory } = self.shared().find(start, end, limit);
         let mut entries = Vec::new();
         if !on_disk.is_empty() {
-            let reading = tokio::task::spawn_blocking(move || read_extents(&on_disk));
+            let reading = world::spawn_blocking(move || read_extents(&on_disk));
             entries = reading.await.map_err(io::Error::other)??;
         }
         // Only a limit may cut the answer short, and nothing may leave a hole in it.

@@ -7,8 +7,10 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::PoisonError;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use coracle_store::Flaw;
+use tokio::time::Instant;
 
 use super::high_water::{HighWater, Mark};
 use super::queue::{self, Batch, Shared, Writer as Doing};
@@ -16,6 +18,7 @@ use super::record::{self, Change};
 use super::segment::{End, HEADER, Header, Segment, Spare, spare_path};
 use super::{Options, Stamp, recovery};
 use crate::files::{self, Files};
+use crate::world;
 
 pub static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
@@ -75,10 +78,10 @@ enum Step {
 
 impl Writer {
     /// Work until the log is closed or fails.
-    pub fn run(mut self) {
+    pub async fn run(mut self) {
         let on_panic = FailOnPanic(self.shared.clone());
         let mut batch = Batch::default();
-        if let Err(e) = self.work(&mut batch) {
+        if let Err(e) = self.work(&mut batch).await {
             let reason = e.to_string();
             tracing::error!(reason, dir = %self.dir.display(), "the log has stopped");
             self.shared.fail(&reason);
@@ -91,17 +94,18 @@ impl Writer {
         drop(on_panic);
     }
 
-    fn work(&mut self, batch: &mut Batch) -> io::Result<()> {
+    async fn work(&mut self, batch: &mut Batch) -> io::Result<()> {
         self.keep_spare()?;
         loop {
-            match self.next(batch) {
+            match self.next(batch).await {
                 Step::Batch(number) => {
-                    self.write_batch(batch)?;
+                    if Flaw::AckBeforeSync.is_on() {
+                        batch.answer();
+                    }
+                    self.write_batch(batch).await?;
                     self.publish(number)?;
                     self.shared.stats.wrote(batch.records, batch.entries, batch.bytes.len() as u64);
-                    for waiter in batch.waiters.drain(..) {
-                        waiter.done(Ok(()));
-                    }
+                    batch.answer();
                     self.recycle()?;
                     self.mark(batch.vote)?;
                     self.keep_spare()?;
@@ -117,45 +121,39 @@ impl Writer {
     }
 
     /// Wait for something to do.
-    fn next(&self, batch: &mut Batch) -> Step {
-        let mut state = self.shared.lock();
+    async fn next(&self, batch: &mut Batch) -> Step {
         let mut ticked = false;
         loop {
-            let ready = state.pending.records > 0 || state.closing || ticked;
-            if ready && let Some(number) = state.take(batch) {
+            let due = {
+                let mut state = self.shared.lock();
                 state.writer = Doing::Busy;
-                return Step::Batch(number);
-            }
-            if state.closing || ticked {
-                state.writer = Doing::Busy;
-                return if state.closing { Step::Close } else { Step::Tick };
-            }
-            let due = state.committed_changed
-                || self.shared.is_full()
-                || self.spares.len() > self.spares_max().max(1)
-                || *self.high_water.mark() != self.current_mark();
-            if due {
-                state.writer = Doing::Dozing;
-                let waited = self.shared.wake.wait_timeout(state, self.options.tick);
-                let (guard, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
-                state = guard;
-                ticked = timeout.timed_out();
-            } else {
-                state.writer = Doing::Asleep;
-                state = self.shared.wake.wait(state).unwrap_or_else(PoisonError::into_inner);
-            }
+                let ready = state.pending.records > 0 || state.closing || ticked;
+                if ready && let Some(number) = state.take(batch) {
+                    return Step::Batch(number);
+                }
+                if state.closing || ticked {
+                    return if state.closing { Step::Close } else { Step::Tick };
+                }
+                let due = state.committed_changed
+                    || self.shared.is_full()
+                    || self.spares.len() > self.spares_max().max(1)
+                    || *self.high_water.mark() != self.current_mark();
+                state.writer = if due { Doing::Dozing } else { Doing::Asleep };
+                due
+            };
+            ticked = !self.shared.wake.wait(due.then_some(self.options.tick)).await;
         }
     }
 
     /// Seal the records one after the other, write them, begin new segments as needed, and sync. A record larger than
     /// a segment gets one to itself, which grows as far as it must.
-    fn write_batch(&mut self, batch: &mut Batch) -> io::Result<()> {
+    async fn write_batch(&mut self, batch: &mut Batch) -> io::Result<()> {
         if let Some(last) = batch.truncated {
             while let Err(e) = self.high_water.lower(last) {
                 if !files::is_full(&e) {
                     return Err(e);
                 }
-                self.wait_for_room(&e)?;
+                self.wait_for_room(&e).await?;
             }
         }
         let bytes = &mut batch.bytes[..];
@@ -165,10 +163,10 @@ impl Writer {
             let offset = self.end.offset + length(sealed - written);
             let fits = u64::from(offset) + size as u64 <= u64::from(self.options.segment_bytes);
             if !fits && offset > HEADER {
-                self.write(&bytes[written..sealed])?;
+                self.write(&bytes[written..sealed]).await?;
                 written = sealed;
-                self.sync()?;
-                self.rotate()?;
+                self.sync().await?;
+                self.rotate().await?;
                 continue;
             }
             let record = &mut bytes[sealed..sealed + size];
@@ -179,13 +177,13 @@ impl Writer {
             self.placed.push((change, offset, offset + length(size)));
             sealed += size;
         }
-        self.write(&bytes[written..sealed])?;
-        if batch.sync { self.sync() } else { Ok(()) }
+        self.write(&bytes[written..sealed]).await?;
+        if batch.sync { self.sync().await } else { Ok(()) }
     }
 
     /// Write at the end of the segment, and zeros ahead of it if it has never been written there. Waits while the
     /// disk is full.
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+    async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         if bytes.is_empty() {
             return Ok(());
         }
@@ -206,15 +204,16 @@ impl Writer {
             if !files::is_full(&e) {
                 return Err(self.failure("write", &e));
             }
-            self.wait_for_room(&e)?;
+            self.wait_for_room(&e).await?;
         }
         self.end.offset = end;
         self.filled = filled;
         Ok(())
     }
 
-    fn sync(&mut self) -> io::Result<()> {
+    async fn sync(&mut self) -> io::Result<()> {
         let began = Instant::now();
+        world::disk_time().await;
         self.segment.file.sync().map_err(|e| self.failure("sync", &e))?;
         self.shared.stats.synced(began.elapsed());
         self.synced = self.end.offset;
@@ -222,7 +221,7 @@ impl Writer {
     }
 
     /// Go on in a new segment. Everything in the old one is durable.
-    fn rotate(&mut self) -> io::Result<()> {
+    async fn rotate(&mut self) -> io::Result<()> {
         self.place()?;
         let spare = loop {
             if let Some(spare) = self.spares.pop() {
@@ -231,7 +230,7 @@ impl Writer {
             self.tried_spare = None;
             self.keep_spare()?;
             if self.spares.is_empty() {
-                self.wait_for_room(&io::ErrorKind::StorageFull.into())?;
+                self.wait_for_room(&io::ErrorKind::StorageFull.into()).await?;
             }
         };
         let filled = spare.filled;
@@ -244,7 +243,7 @@ impl Writer {
         let header_crc = loop {
             match spare.prepare(&header) {
                 Ok(crc) => break crc,
-                Err(e) if files::is_full(&e) => self.wait_for_room(&e)?,
+                Err(e) if files::is_full(&e) => self.wait_for_room(&e).await?,
                 Err(e) => return Err(self.failure("begin a segment after", &e)),
             }
         };
@@ -361,14 +360,13 @@ impl Writer {
     }
 
     /// Nothing more fits anywhere: wait a tick. Everything queued behind waits too. Closing gives up.
-    fn wait_for_room(&self, e: &io::Error) -> io::Result<()> {
+    async fn wait_for_room(&self, e: &io::Error) -> io::Result<()> {
         self.say_full(e);
-        let state = self.shared.lock();
-        if state.closing {
+        if self.shared.lock().closing {
             return Err(self.failure("write", e));
         }
         let tick = self.options.tick.max(Duration::from_millis(1));
-        drop(self.shared.wake.wait_timeout(state, tick));
+        self.shared.wake.wait(Some(tick)).await;
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_raft::network::{
@@ -17,6 +17,7 @@ use openraft::raft::{
 };
 use tempfile::TempDir;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::network::fixture::{FakeIncoming, Myself, listen};
 use crate::node::{program, put, soon};

@@ -1,12 +1,12 @@
 //! What operators do to a cluster: disks lost, members that die in the middle of a change, and that move.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_raft::node::MemberStatus;
 use coracle_raft::types::Member;
 use coracle_raft::{MemberError, Node, Options, Start};
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::{Cluster, addresses, options, program, put, soon, value};
 

@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_raft::types::Member;
 use coracle_raft::{Circumstance, Node, Options, RenewError, Start, StartError};
@@ -14,6 +14,7 @@ use coracle_store::{
     Principal, Program, Record, Refusal, Revision, Selection, SessionId, Store, Txn, View,
 };
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 pub fn program() -> Box<dyn Program> {
     Box::new(NoProgram)

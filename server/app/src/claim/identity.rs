@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use coracle_api::Code;
+use coracle_raft::world;
 use coracle_recipes::{self as recipes, Verb};
 use coracle_store::{
     Action, Asker, ClaimId, Claiming, Level, Operation, Outcome, Refusal, Reply, SessionId, Stake, Step,
@@ -39,7 +40,7 @@ impl App {
     /// A new request of the caller's claim; `None` while the log knows only sessions.
     pub(crate) async fn asker(&self, caller: &Caller) -> Result<Option<Asker>, Fault> {
         let knows_claims = self.has_level(Level::THREE, caller.deadline).await?;
-        Ok(knows_claims.then(|| Asker { claim: caller.claim, request: Some(rand::random()) }))
+        Ok(knows_claims.then(|| Asker { claim: caller.claim, request: Some(world::random()) }))
     }
 
     /// Put an operation into the log: as a step of a claim, if there is an asker.

@@ -136,7 +136,7 @@ impl App {
         &self,
         private: Option<(SessionId, Span)>,
         session: SessionId,
-        received: std::time::Instant,
+        received: tokio::time::Instant,
     ) -> Span {
         match private {
             Some((id, ttl)) if id == session => {

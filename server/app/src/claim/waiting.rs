@@ -1,10 +1,9 @@
 //! ② A claim in its line whose caller waits: the one loop of look, wait, and undo.
 
-use std::time::Instant;
-
 use coracle_api::{Effect, Span};
 use coracle_recipes::Turn;
 use coracle_store::Revision;
+use tokio::time::Instant;
 
 use super::request::Request;
 use super::{Claim, Claimed, Following, Missed, NO_SESSION, TurnOf, Valid};

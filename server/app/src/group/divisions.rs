@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use coracle_api::Code;
+use coracle_raft::world;
 use coracle_recipes::group;
 use tokio::sync::OnceCell;
 
@@ -40,7 +41,7 @@ impl Divisions {
         let division = self.find(ids, slots);
         let dividing = || {
             let division = division.clone();
-            tokio::task::spawn_blocking(move || Arc::new(group::shares(&division.ids, division.slots)))
+            world::spawn_blocking(move || Arc::new(group::shares(&division.ids, division.slots)))
         };
         let owners = division.owners.get_or_try_init(dividing).await;
         owners.cloned().map_err(|_| Fault::new(Code::Internal, "dividing the slots stopped"))

@@ -1,10 +1,11 @@
 //! A place in a line, and what was granted.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::Span;
 use coracle_recipes::Turn;
 use coracle_store::Key;
+use tokio::time::Instant;
 
 use super::{Frame, Held, Hold, Holding, Opened, Stream};
 use crate::claim::{Claim, Following, Made, Patience, Standing, reason};

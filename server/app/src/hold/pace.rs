@@ -1,6 +1,8 @@
 //! The pace of a stream that holds: when its session is renewed, and when its listener hears from it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// A stream speaks after so long at the latest, because proxies cut what is silent. With a renewal that takes all its time
 /// that makes 15 s.

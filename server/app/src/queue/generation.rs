@@ -1,11 +1,10 @@
 //! Generations of a barrier queue that everybody may read.
 
-use std::time::Instant;
-
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::HandOut;
 use coracle_recipes::queue::{self, Found, Item, RECEIVE_BYTES, Refusal};
 use coracle_store::{Revision, View};
+use tokio::time::Instant;
 
 use super::item::hands_out;
 use super::{config, fault, watching};

@@ -1,11 +1,10 @@
 //! Items of a barrier queue that somebody stands for: waited for or held until their generation is released.
 
-use std::time::Instant;
-
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::HandOut;
 use coracle_recipes::queue::{self, Kind, MessageId, Outcome, Own, Receipt, Refusal, Send, Sent};
 use coracle_store::{Revision, Selection, SessionId, View};
+use tokio::time::Instant;
 
 use super::{config, fault, watching};
 use crate::hold::{Frame, Held, Hold, Holding, Opened, Stream, end_of};

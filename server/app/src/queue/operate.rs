@@ -1,11 +1,12 @@
 //! For operators: configure, pause, control, delete, purge, redrive, transfer.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::Control;
 use coracle_recipes::queue::{self, Config, Operation, Outcome, Refusal, SLICE, Statistics};
 use coracle_store::{Level, Revision, SessionId, Store};
+use tokio::time::Instant;
 
 use super::{QUEUES, Shown, fault, moved};
 use crate::write::Done;
@@ -192,7 +193,7 @@ pub async fn redrive(app: &App, caller: Caller, wanted: Redrive) -> Result<Done<
         }
         if let Some(rate) = rate {
             let due = begun + Duration::from_millis(all.outcome.saturating_mul(1_000) / rate);
-            tokio::time::sleep_until(due.into()).await;
+            tokio::time::sleep_until(due).await;
         }
     }
     Ok(all)

@@ -1,11 +1,10 @@
 //! An instance says that it lives and how it does, and its callers what they met. Only what is new goes into the log.
 
-use std::time::Instant;
-
 use coracle_api::Span;
 use coracle_raft::node::RenewError;
 use coracle_recipes::service::{self, Instance, Named, News, Operation, Outcome, Refusal};
 use coracle_store::{Cause, Revision, SessionId, Store};
+use tokio::time::Instant;
 
 use super::{Shown, fault};
 use crate::refusal::session_expired;

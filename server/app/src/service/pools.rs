@@ -6,13 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
 
 use coracle_raft::node::{Node, Watch};
+use coracle_raft::world;
 use coracle_recipes::service::{self, Draw, Filter, Picked, Pool, Row, Settings, Wish};
 use coracle_store::{Change, HistoryError, Millis, Revision, Selection, Store, Timestamp};
 use futures::FutureExt;
 use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
 
 /// Pools kept; the one that was not asked for longest makes room.
 const POOLS: usize = 256;
@@ -73,12 +74,12 @@ impl Pools {
     ) -> (Picked, Revision) {
         let mut followed = self.followed(node, service, filter).await;
         let log = node.read(Store::now);
-        let draw = Draw { cursor: followed.cursor, random: rand::random(), now: followed.clock.now(log) };
+        let draw = Draw { cursor: followed.cursor, random: world::random(), now: followed.clock.now(log) };
         let (picked, mut followed) = if followed.pool.is_laid_out(wish) {
             (followed.pool.pick(wish, draw), followed)
         } else {
             let wish = wish.clone();
-            aside(move || (followed.pool.pick(&wish, draw), followed)).await
+            world::aside(move || (followed.pool.pick(&wish, draw), followed)).await
         };
         followed.cursor = picked.cursor;
         (picked, followed.revision)
@@ -134,7 +135,7 @@ impl Followed {
         let (service, filter) = (service.to_owned(), filter.clone());
         let clock = Clock { seen: taken.seen, at: Instant::now() };
         // Not all nodes begin with the same instance.
-        let cursor = rand::random();
+        let cursor = world::random();
         Self { service, filter, pool, prefix, watch, revision: taken.revision, cursor, clock }
     }
 
@@ -243,17 +244,5 @@ async fn laid_out(node: &Node, service: &str, filter: &Filter) -> (Pool, Taken) 
     let (rows, filter) = (std::mem::take(&mut taken.rows), filter.clone());
     let settings = taken.settings.clone().unwrap_or_default();
     let lay_out = move || Pool::new(settings, rows, filter);
-    (aside(lay_out).await, taken)
-}
-
-/// Do what takes long on another thread than the one that serves everybody.
-pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            // The runtime has ended, and with it whoever waits.
-            Err(_) => std::future::pending().await,
-        },
-    }
+    (world::aside(lay_out).await, taken)
 }

@@ -1,13 +1,14 @@
 //! Reading services: their instances, filtered; once enough are well; and whom to call next.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use coracle_api::{Code, Span};
+use coracle_raft::world::aside;
 use coracle_recipes::service::{self, Filter, Picked, Row, Settings, Wish, protects};
 use coracle_store::{Revision, Selection, Store, View};
+use tokio::time::Instant;
 
-use super::pools::{Taken, aside, take};
+use super::pools::{Taken, take};
 use super::{SERVICES, Shown};
 use crate::look::{Many, Names, One, Show, one_or};
 use crate::soon::Soon;

@@ -3,8 +3,6 @@
 //! What is claimed is to be a consumer: of an exclusive subscription the stream waits until it is the one. At most `max`
 //! messages are unsettled at a time; each one that is settled makes room for the next.
 
-use std::time::Instant;
-
 use coracle_api::Span;
 use coracle_raft::node::Watch;
 use coracle_recipes::topic::{self, Receive, Received};
@@ -12,6 +10,7 @@ use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Key, Millis, Revision, Selection, SessionId, Timestamp, session};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use tokio::time::Instant;
 
 use super::receive::{Answered, Ready, Receiving, Seen, line_of, uncounted};
 use crate::app::draw_session;
@@ -215,6 +214,7 @@ impl Held for Consuming {
             async move { lines.first(name).await }.boxed()
         });
         let first = tokio::select! {
+            biased;
             first = line => first,
             _ = self.own.changed() => return,
         };

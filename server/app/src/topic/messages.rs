@@ -1,10 +1,9 @@
 //! Reading messages: where to begin, a page from there on, at once or when there is something.
 
-use std::time::Instant;
-
 use coracle_api::{Code, Span};
 use coracle_recipes::topic::{self, Found, Position, Reach};
 use coracle_store::{Revision, Store, Timestamp, View};
+use tokio::time::Instant;
 
 use crate::read::Freshness;
 use crate::rest::Woken;

@@ -4,7 +4,7 @@
 //! whoever waits. Of the receivers of one node only the first in line looks and asks; the others are woken when it
 //! has its answer. An entry is proposed only if there is something to hand out, and each entry hands out to one.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::{Code, Span};
 use coracle_recipes as recipes;
@@ -13,6 +13,7 @@ use coracle_recipes::topic::{
 };
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Revision, SessionId, View};
+use tokio::time::Instant;
 
 use crate::app::draw_session;
 use crate::hand_out::HandedOut;

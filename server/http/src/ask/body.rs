@@ -4,7 +4,7 @@ use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use coracle_api::{Code, OCTET_STREAM, Problem, TEXT};
@@ -13,6 +13,7 @@ use http::{HeaderMap, header};
 use http_body::Body as _;
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::ask::call::{Call, essence};
 use crate::door::message::Request;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::{Code, Problem, Span};
 use coracle_app::{Admitted, Caller};
@@ -12,6 +12,7 @@ use coracle_store::{ClaimId, Idempotency, Principal, Revision, SessionId, limits
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
+use tokio::time::Instant;
 
 use crate::ask::query::{self, Query};
 use crate::door::edge::Edge;

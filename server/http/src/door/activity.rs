@@ -7,13 +7,14 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_api::Span;
 use coracle_host::Config;
 use futures::Stream;
 use http::{HeaderValue, Version, header};
+use tokio::time::Instant;
 
 use crate::door::edge::Edge;
 use crate::door::message::{Body, Response};

@@ -1,12 +1,13 @@
 //! ⑦ Messages that are followed, as frames: one a revision.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_app::follow::{Frame, Stream};
 use coracle_app::topic::{self as app, Begin, Messages};
 use coracle_recipes::topic::Found;
 use coracle_store::Revision;
+use tokio::time::Instant;
 
 use super::body;
 use crate::ask::call::Call;

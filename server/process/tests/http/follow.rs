@@ -3,13 +3,14 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_app::follow::{Begin, Frame, Items, Keys, Scope, Snapshot, Stream};
 use coracle_app::read::{Freshness, LongPoll};
 use coracle_app::{App, Caller};
 use coracle_server::Config;
 use coracle_store::{Family, Key, Principal, Revision, Selection};
+use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::server::{Running, start};

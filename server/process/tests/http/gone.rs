@@ -3,7 +3,7 @@
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::{Effect, Span};
 use coracle_app::claim::Patience;
@@ -17,6 +17,7 @@ use coracle_recipes::queue::{Message, Receipt, Send, Terms};
 use coracle_server::Config;
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, ContentType, Idempotency, Millis, Principal, Revision, Value};
+use tokio::time::Instant;
 
 use crate::client::{Client, PATIENCE};
 use crate::server::{Running, start};

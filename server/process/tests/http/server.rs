@@ -1,10 +1,11 @@
 //! A server of one node in this process, on ports of its own.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_server::{Config, Server};
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 use crate::client::{Client, PATIENCE};
 

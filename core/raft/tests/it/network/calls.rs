@@ -1,10 +1,11 @@
 //! Requests and their answers, late answers, lost ones.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_raft::network::{CallError, Peers};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::fixture::{Mode, Myself, Wire, listen, member, pair, soon};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_raft::network::{Connection, Dialer, Reject};
@@ -15,6 +15,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, TransferLeaderRequest, VoteRequest,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use tokio::time::Instant;
 
 use super::fixture::{FakeSnapshot, Myself, Pair, log_id, member, pair, pair_of};
 

@@ -1,13 +1,14 @@
 //! Snapshots between peers.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_raft::network::{Connection, Dialer};
 use coracle_raft::types::{Membership, SnapshotMeta, StoredMembership, Vote};
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::{RaftNetworkFactory, RaftNetworkV2, Snapshot};
+use tokio::time::Instant;
 
 use super::fixture::{FakeSnapshot, Mode, Pair, Wire, log_id, member, pair};
 

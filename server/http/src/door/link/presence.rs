@@ -4,10 +4,11 @@ use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::sync::{Once, Weak};
 use std::task::{Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_app::hold::Listener;
 use futures::FutureExt;
+use tokio::time::Instant;
 
 use super::{Link, PROBE_AFTER, PROBES, Pause, kernel};
 

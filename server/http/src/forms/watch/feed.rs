@@ -4,11 +4,12 @@
 //! had to go from there, because its client did not read, is made again when the client reads on.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_app::follow::{Frame, Items, Keys, Position, Stream};
 use coracle_store::{Change, Revision};
+use tokio::time::Instant;
 
 use super::{Asked, Told};
 use crate::door::edge::Edge;

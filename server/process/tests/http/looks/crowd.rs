@@ -1,6 +1,6 @@
 //! Many things of each kind, made by a few large entries.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_raft::node::Node;
 use coracle_recipes::{
@@ -11,6 +11,7 @@ use coracle_store::{
     Action, Attach, Command, ContentType, Family, Key, Millis, Operation, Revision, SessionId, Value, limits,
 };
 use futures::{StreamExt as _, stream};
+use tokio::time::Instant;
 
 /// So long do they live that nobody renews them.
 const TTL: Millis = Millis(*limits::TTL_MS.end());

@@ -5,6 +5,8 @@ use std::io;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::simulated;
+
 /// So much nicer than the others a thread gets a tenth of a core that they want all of, and the whole of one that nobody
 /// wants.
 const NICER: i32 = 10;
@@ -20,6 +22,9 @@ thread_local! {
 /// From here on the calling thread gives way to those that somebody waits for: the log's, and the runtime's. A thread
 /// cannot take this back without rights, so it is never one that is shared.
 pub fn give_way() {
+    if simulated().is_some() {
+        return;
+    }
     // Linux counts the priority by thread, and `None` is the calling one. Refused, the work is done all the same.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::getpriority_process(None)
@@ -40,6 +45,9 @@ pub fn rest() {
 /// # Errors
 /// If the system gives no thread, or the work panics.
 pub fn in_background<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    if simulated().is_some() {
+        return Ok(work());
+    }
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, || {
             give_way();

@@ -1,0 +1,86 @@
+//! Tasks, and blocking work beside them.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures::FutureExt;
+use futures::future::{AbortHandle, abortable};
+use tokio::sync::oneshot;
+use tokio::task::{JoinError, JoinHandle};
+
+use super::{disk_time, simulated};
+
+/// A task, and the future of its result. It runs on when this is dropped.
+pub struct Task<T>(Handle<T>);
+
+enum Handle<T> {
+    Native(JoinHandle<T>),
+    Simulated(oneshot::Receiver<T>, AbortHandle),
+}
+
+/// Start a task.
+pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
+    let Some(process) = simulated() else { return Task(Handle::Native(tokio::spawn(work))) };
+    let (done, result) = oneshot::channel();
+    let (work, abort) = abortable(work.map(|output| drop(done.send(output))));
+    process.spawn(work.map(drop).boxed());
+    Task(Handle::Simulated(result, abort))
+}
+
+/// Start work that blocks, on another thread than those that serve.
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+    if simulated().is_none() {
+        return Task(Handle::Native(tokio::task::spawn_blocking(work)));
+    }
+    spawn(async move {
+        disk_time().await;
+        work()
+    })
+}
+
+/// The same, waited for as if it were done here: its panic is the caller's.
+pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime ends, and with it whoever waits.
+        Err(_) => std::future::pending().await,
+    }
+}
+
+impl<T> Task<T> {
+    pub(crate) fn is_finished(&self) -> bool {
+        match &self.0 {
+            Handle::Native(task) => task.is_finished(),
+            Handle::Simulated(result, _) => !result.is_empty(),
+        }
+    }
+
+    /// End it where it next waits, and wait until it is gone.
+    pub(crate) async fn abort(self) {
+        match self.0 {
+            Handle::Native(task) => {
+                task.abort();
+                let _ = task.await;
+            }
+            Handle::Simulated(result, abort) => {
+                abort.abort();
+                let _ = result.await;
+            }
+        }
+    }
+}
+
+impl<T> Future for Task<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        match &mut self.0 {
+            Handle::Native(task) => task.poll_unpin(context),
+            // A simulated task has no result only if its process ends, and with it whoever waits.
+            Handle::Simulated(result, _) => {
+                ready!(result.poll_unpin(context)).map_or(Poll::Pending, |output| Poll::Ready(Ok(output)))
+            }
+        }
+    }
+}
