@@ -1,0 +1,222 @@
+//! A caller of the service layer, and its way to a node and back.
+//!
+//! A request is a closure over `App` and `Caller` that runs inside the process of a node, as an HTTP route would. When its
+//! caller goes away it is dropped, as soon as the node hears of that.
+
+use std::cell::Cell;
+use std::fmt::{Debug, Display};
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_api::{Effect, Retry};
+use coracle_app::soon::Soon;
+use coracle_app::{App, Caller, Fault};
+use coracle_store::{Idempotency, Principal};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::cluster::Cluster;
+use crate::dice::Dice;
+use crate::story::{self, Time};
+
+/// See the module.
+pub struct Client {
+    pub name: String,
+    pub dice: Dice,
+    cluster: Rc<Cluster>,
+    /// Which node it asks. It goes on to the next after a failure, and now and then without one.
+    turn: Cell<usize>,
+}
+
+/// One call, as its caller saw it.
+#[derive(Debug, Clone)]
+pub struct Call<T> {
+    pub asked: Time,
+    pub answered: Time,
+    pub told: Told<T>,
+}
+
+/// What a caller knows of its call.
+#[derive(Debug, Clone)]
+pub enum Told<T> {
+    Yes(T),
+    /// The node says that it had no effect.
+    No(Fault),
+    /// No answer, or one that leaves the effect open. It may still happen.
+    Unknown,
+}
+
+impl<T> Call<T> {
+    pub fn yes(&self) -> Option<&T> {
+        if let Told::Yes(answer) = &self.told { Some(answer) } else { None }
+    }
+
+    pub fn no(&self) -> Option<&Fault> {
+        if let Told::No(fault) = &self.told { Some(fault) } else { None }
+    }
+
+    /// Whether a client would send it again.
+    pub fn is_open(&self) -> bool {
+        let passes = |fault: &Fault| matches!(fault.retry(), Retry::SameRequest | Retry::OtherNode);
+        self.yes().is_none() && self.no().is_none_or(passes)
+    }
+}
+
+impl Client {
+    pub fn new(cluster: Rc<Cluster>, name: &str, dice: Dice) -> Self {
+        Self { name: name.into(), turn: Cell::new(dice.draw(0..60)), dice, cluster }
+    }
+
+    /// A line for the story.
+    pub fn tell(&self, subject: &str, what: impl Display) {
+        story::tell(&self.name, subject, what);
+    }
+
+    /// A new idempotency key.
+    pub fn key(&self) -> Idempotency {
+        Idempotency { key: format!("{}-{:x}", self.name, self.dice.any()).into(), fingerprint: 0 }
+    }
+
+    /// Ask the next node from now on.
+    pub fn move_on(&self) {
+        self.turn.update(|turn| turn + 1);
+    }
+
+    /// One request to one node, given up after `patience`, or when this future is dropped.
+    pub async fn call<T: Debug + 'static>(
+        &self,
+        subject: &str,
+        what: impl Display,
+        patience: Duration,
+        request: impl AsyncFnOnce(App, Caller) -> Result<T, Fault> + 'static,
+    ) -> Call<T> {
+        let asked = story::now();
+        let once =
+            async move |app, caller, out: Out<T>| request(app, caller).await.map(|answer| out.say(answer));
+        let told = match timeout(patience, self.stream(subject, what, once).next()).await {
+            Ok(Some(Ok(answer))) => Told::Yes(answer),
+            Ok(Some(Err(fault))) if fault.effect == Effect::None => Told::No(fault),
+            Ok(_) => Told::Unknown,
+            Err(_) => {
+                self.tell(subject, "gives up");
+                self.move_on();
+                Told::Unknown
+            }
+        };
+        Call { asked, answered: story::now(), told }
+    }
+
+    /// The same under one idempotency key at one node after the other, until it is decided.
+    pub async fn insist<T: Debug + 'static>(
+        &self,
+        subject: &str,
+        what: impl Display,
+        patience: Duration,
+        request: impl AsyncFn(App, Caller) -> Result<T, Fault> + 'static,
+    ) -> Call<T> {
+        let (asked, key, request) = (story::now(), self.key(), Rc::new(request));
+        let mut patience = patience;
+        loop {
+            let (idempotency, request) = (Some(key.clone()), request.clone());
+            let keyed = async move |app, caller| request(app, Caller { idempotency, ..caller }).await;
+            let call = self.call(subject, &what, patience, keyed).await;
+            if !call.is_open() {
+                return Call { asked, ..call };
+            }
+            patience += Duration::from_millis(100);
+            self.dice.rest(10..=200).await;
+        }
+    }
+
+    /// A request with any number of answers. Dropping the stream hangs up.
+    pub fn stream<T: Debug + 'static>(
+        &self,
+        subject: &str,
+        what: impl Display,
+        request: impl AsyncFnOnce(App, Caller, Out<T>) -> Result<(), Fault> + 'static,
+    ) -> Stream<'_, T> {
+        if self.dice.chance(0.2) {
+            self.move_on();
+        }
+        let machine = self.cluster.door(self.turn.get());
+        self.tell(subject, format_args!("asks {}: {what}", machine.host.name));
+        let (answers, inbox) = unbounded_channel();
+        let (cluster, out) = (self.cluster.clone(), Out { answers, cluster: self.cluster.clone() });
+        machine.run(async move |app| {
+            sleep(cluster.weather.way()).await;
+            let caller = Caller::new(Principal("anonymous".into()), Instant::now(), app.deadline());
+            let last = Out { answers: out.answers.clone(), cluster };
+            let is_gone = async {
+                last.answers.closed().await;
+                sleep(last.cluster.weather.way()).await;
+            };
+            tokio::select! {
+                biased;
+                () = is_gone => {}
+                ended = request(app, caller, out) => ended.unwrap_or_else(|fault| last.send(Err(fault))),
+            }
+        });
+        Stream { client: self, subject: subject.into(), inbox, next: None }
+    }
+}
+
+/// An answer, and when it arrives.
+type Answer<T> = (Instant, Result<T, Fault>);
+
+/// The node's end of a stream.
+pub struct Out<T> {
+    answers: UnboundedSender<Answer<T>>,
+    cluster: Rc<Cluster>,
+}
+
+impl<T> Out<T> {
+    /// Plain data only: it leaves the process.
+    pub fn say(&self, answer: T) {
+        self.send(Ok(answer));
+    }
+
+    fn send(&self, answer: Result<T, Fault>) {
+        let _ = self.answers.send((Instant::now() + self.cluster.weather.way(), answer));
+    }
+}
+
+/// The caller's end of a stream.
+pub struct Stream<'a, T> {
+    client: &'a Client,
+    subject: String,
+    inbox: UnboundedReceiver<Answer<T>>,
+    next: Option<Answer<T>>,
+}
+
+impl<T: Debug> Stream<'_, T> {
+    /// `None` once the connection is closed. Dropping the future loses nothing.
+    pub async fn next(&mut self) -> Option<Result<T, Fault>> {
+        let Self { client, subject, inbox, next } = self;
+        if next.is_none() {
+            *next = inbox.recv().await;
+        }
+        // Even a refused connection takes its time.
+        sleep_until(next.as_ref().map_or_else(|| Instant::now() + Duration::from_millis(5), |(at, _)| *at))
+            .await;
+        let answer = next.take().map(|(_, answer)| answer);
+        match &answer {
+            Some(Ok(answer)) => client.tell(subject, format_args!("is told {answer:?}")),
+            Some(Err(fault)) => {
+                client.tell(subject, format_args!("is told {}: {}", fault.code, fault.detail));
+            }
+            None => client.tell(subject, "has no connection"),
+        }
+        if !matches!(answer, Some(Ok(_))) {
+            client.move_on();
+        }
+        answer
+    }
+}
+
+/// Wait for an answer that may not be there yet.
+pub async fn awaited<T>(soon: Soon<T>) -> Result<T, Fault> {
+    match soon {
+        Soon::Now(answer) => Ok(answer),
+        Soon::Later(answer) => answer.await,
+    }
+}

@@ -1,0 +1,117 @@
+//! The machines of a life, and what must hold of them as a whole.
+
+mod checks;
+mod machine;
+mod weather;
+
+use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_raft::Start;
+use coracle_raft::files::sim::SimDisk;
+use coracle_store::Level;
+use tokio::time::{Instant, sleep};
+
+pub use machine::{DATA, Machine};
+use weather::Weather;
+
+use crate::dice::Dice;
+use crate::plan::Plan;
+use crate::world::{Host, Network, Scheduler, World};
+
+/// See the module.
+pub struct Cluster {
+    pub plan: Plan,
+    pub world: Rc<World>,
+    pub weather: Weather,
+    /// Held by whoever changes members or their directories: an operator does one such thing at a time.
+    pub operator: tokio::sync::Mutex<()>,
+    dice: Dice,
+    machines: RefCell<Vec<Rc<Machine>>>,
+    addresses: Cell<u8>,
+}
+
+impl Cluster {
+    /// The founders are switched on.
+    pub fn found(plan: Plan) -> Rc<Self> {
+        let dice = Dice::new(plan.luck);
+        let world = Rc::new(World {
+            scheduler: Scheduler::new(dice.of("scheduler")),
+            network: Network::new(dice.of("network"), plan.setup.network_millis),
+            ledger: RefCell::default(),
+            flaw: plan.flaw,
+        });
+        let weather = Weather::new(dice.of("callers"));
+        let (operator, machines, addresses) = Default::default();
+        let cluster = Rc::new(Self { plan, world, weather, operator, dice, machines, addresses });
+        let hosts: Vec<_> = (0..cluster.plan.founders).map(|_| cluster.host(cluster.plan.build)).collect();
+        let members = hosts.iter().map(|host| machine::member(&host.name, host.address.get())).collect();
+        let start = Start::Found { members, token: String::new() };
+        for host in hosts {
+            cluster.switch_on(Machine::new(host.name.clone(), host, Some(start.clone())));
+        }
+        cluster
+    }
+
+    /// An address that nobody has had.
+    pub fn address(&self) -> IpAddr {
+        self.addresses.update(|last| last + 1);
+        [10, 0, 0, self.addresses.get()].into()
+    }
+
+    /// New hardware with an empty disk.
+    pub fn host(&self, build: Level) -> Host {
+        let address = Cell::new(self.address());
+        Host {
+            name: format!("n{}", self.addresses.get()),
+            address,
+            disk: RefCell::new(SimDisk::new(self.dice.any())),
+            disk_millis: self.plan.setup.disk_millis,
+            disk_stalls: Cell::new(Instant::now()),
+            clock_ahead: Cell::new(0),
+            build: Cell::new(build),
+        }
+    }
+
+    pub fn switch_on(self: &Rc<Self>, machine: Machine) -> Rc<Machine> {
+        let machine = Rc::new(machine);
+        self.machines.borrow_mut().push(machine.clone());
+        self.world.scheduler.spawn(None, machine.clone().supervise(self.clone()));
+        machine
+    }
+
+    /// For good.
+    pub fn switch_off(&self, machine: &Rc<Machine>) {
+        machine.hold_down();
+        self.machines.borrow_mut().retain(|other| !Rc::ptr_eq(other, machine));
+    }
+
+    pub fn machines(&self) -> Vec<Rc<Machine>> {
+        self.machines.borrow().clone()
+    }
+
+    /// Where a caller knocks. It may be down, or no member.
+    pub fn door(&self, turn: usize) -> Rc<Machine> {
+        let machines = self.machines.borrow();
+        machines[turn % machines.len()].clone()
+    }
+
+    /// Of those that believe to lead, the one with the newest term.
+    pub fn leader(&self) -> Option<Rc<Machine>> {
+        let term =
+            |machine: &Machine| machine.status().filter(|it| it.leader == Some(it.id)).map(|it| it.term);
+        self.machines()
+            .into_iter()
+            .filter(|machine| term(machine).is_some())
+            .max_by_key(|machine| term(machine))
+    }
+}
+
+/// Wait until something is so.
+pub async fn until(is_so: impl Fn() -> bool) {
+    while !is_so() {
+        sleep(Duration::from_millis(20)).await;
+    }
+}

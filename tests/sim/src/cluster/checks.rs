@@ -1,0 +1,108 @@
+//! What must hold of the cluster whatever its callers do: one leader a term, recovery without help, one state.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use coracle_raft::Node;
+use coracle_store::{Action, Command, Principal, Store};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Cluster, Machine};
+use crate::verdict::{Verdict, Violation, ensure};
+
+/// How long a cluster may take to come together when nothing is in its way any more.
+const RECOVERY: Duration = Duration::from_secs(10);
+const AGAIN: Duration = Duration::from_millis(50);
+
+impl Cluster {
+    /// C13, for as long as it holds.
+    pub async fn has_one_leader_a_term(&self) -> Verdict {
+        let mut leaders = BTreeMap::new();
+        loop {
+            for status in self.machines().iter().filter_map(|machine| machine.status()) {
+                let (term, Some(leader)) = (status.term, status.leader) else { continue };
+                let first = *leaders.entry(term).or_insert(leader);
+                ensure!(first == leader, "C13", "", "members {first} and {leader} both lead term {term}");
+            }
+            sleep(4 * AGAIN).await;
+        }
+    }
+
+    /// C14: a write and a read go through each member, and no change of members is left half-way.
+    pub async fn recovers(&self) -> Verdict {
+        let whole = async {
+            loop {
+                let serve = join_all(self.machines().iter().map(|machine| serves(machine))).await;
+                if serve.into_iter().all(|serves| serves) && self.agrees_on_members() {
+                    return;
+                }
+                sleep(AGAIN).await;
+            }
+        };
+        timeout(RECOVERY, whole).await.map_err(|_| self.stuck("C14", "not every member serves"))
+    }
+
+    /// Whether the voters are these machines at their addresses, and each of them knows that.
+    pub fn agrees_on_members(&self) -> bool {
+        let machines = self.machines();
+        let knows = |node: &Node| {
+            let members = node.members();
+            let is_there = |peer: &str| machines.iter().any(|machine| machine.member().peer == peer);
+            members.len() == machines.len()
+                && members.iter().all(|it| it.voter && it.change.is_none() && is_there(&it.member.peer))
+        };
+        let is_joint = self.world.ledger.borrow().membership.get_joint_config().len() > 1;
+        !is_joint && machines.iter().all(|machine| machine.look(knows) == Some(true))
+    }
+
+    /// C2: all members reach the end of the ledger, and have the same rows there.
+    pub async fn has_one_state(&self) -> Verdict {
+        let machines = self.machines();
+        let is_at_end = |machine: &Machine| {
+            machine.status().map(|it| it.applied + 1) == Some(self.world.ledger.borrow().entries.len() as u64)
+        };
+        let reached = super::until(|| machines.iter().all(|machine| is_at_end(machine)));
+        timeout(RECOVERY, reached).await.map_err(|_| self.stuck("C14", "not every member catches up"))?;
+        let rows = |machine: &Machine| machine.look(|node| node.read(Store::rows)).unwrap_or_default();
+        let (first, ours) = (&machines[0].name, rows(&machines[0]));
+        for other in &machines[1..] {
+            let theirs = rows(other);
+            let odd = || ours.iter().chain(&theirs).find(|row| ours.contains(row) != theirs.contains(row));
+            ensure!(ours == theirs, "C2", "", "only one of {first} and {} has {:?}", other.name, odd());
+        }
+        Ok(())
+    }
+
+    /// Something does not come to pass: with where each node stands.
+    pub fn stuck(&self, rule: &'static str, what: &str) -> Violation {
+        let mut what = what.to_owned();
+        for machine in self.machines() {
+            let stands = machine.look(|node| {
+                let it = node.status();
+                let members = node.members().into_iter().map(|it| (it.id, it.member.peer, it.voter, it.change));
+                format!(
+                    "id={} term={} leader={:?} purged={} applied={} committed={} last={} full={} members={:?}",
+                    it.id, it.term, it.leader, it.purged, it.applied, it.committed, it.last_log,
+                    it.full || it.state_full,
+                    members.collect::<Vec<_>>()
+                )
+            });
+            let _ = write!(what, "\n  {} {}", machine.host.name, stands.as_deref().unwrap_or("does not run"));
+        }
+        Violation::new(rule, "", what)
+    }
+}
+
+async fn serves(machine: &Machine) -> bool {
+    let probe = async |node: Node, _| {
+        let (principal, deadline) = (Principal("probe".into()), Instant::now() + Duration::from_millis(500));
+        let command = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Noop };
+        let is_answered =
+            node.propose(&command, deadline).await.is_ok() && node.read_barrier(deadline).await.is_ok();
+        let status = node.status();
+        is_answered && !status.full && !status.state_full && !node.is_cut_off()
+    };
+    machine.operate(probe).await == Ok(true)
+}

@@ -1,0 +1,227 @@
+//! A machine that runs a node, and starts it again when it ends, as systemd would.
+//!
+//! This stands in for `server/process`. A node that ends or refuses to start without a fault to excuse it breaks C14.
+
+use std::cell::{Cell, RefCell};
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::rc::{Rc, Weak};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use coracle_app::App;
+use coracle_host::Config;
+use coracle_raft::files::sim::{Loss, SimDisk};
+use coracle_raft::identity::Identity;
+use coracle_raft::key::Key;
+use coracle_raft::types::Member;
+use coracle_raft::{Node, Options, Start, Status};
+use coracle_recipes::Recipes;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Cluster, until};
+use crate::story;
+use crate::verdict::Violation;
+use crate::world::{Host, Process};
+
+pub const DATA: &str = "/data";
+const PEER_PORT: u16 = 7071;
+
+/// See the module.
+pub struct Machine {
+    /// What the node is called: as the host, unless it runs on a copy of another's directory.
+    pub name: String,
+    pub host: Rc<Host>,
+    /// `None`: it joins.
+    pub start: Option<Start>,
+    /// What the next end of its process does to what was not synced.
+    pub loss: Cell<Loss>,
+    /// Faults under way that may end its node.
+    excuses: Cell<u32>,
+    /// One of them has met the process that runs now.
+    is_excused: Cell<bool>,
+    /// Faults under way that keep it from starting.
+    held_down: Cell<u32>,
+    process: RefCell<Option<Rc<Process>>>,
+    /// Owned by the process.
+    serving: RefCell<Weak<(Node, App)>>,
+}
+
+pub fn member(name: &str, address: IpAddr) -> Member {
+    Member::new(name, format!("{address}:{PEER_PORT}"), format!("http://{address}:7070"))
+}
+
+impl Machine {
+    pub fn new(name: String, host: Host, start: Option<Start>) -> Self {
+        let (excuses, is_excused, held_down, process, serving) = Default::default();
+        let (host, loss) = (Rc::new(host), Cell::new(Loss::Nothing));
+        Self { name, host, start, loss, excuses, is_excused, held_down, process, serving }
+    }
+
+    pub fn member(&self) -> Member {
+        member(&self.name, self.host.address.get())
+    }
+
+    pub fn disk(&self) -> SimDisk {
+        self.host.disk.borrow().clone()
+    }
+
+    pub fn process(&self) -> Option<Rc<Process>> {
+        self.process.borrow().clone().filter(|process| !process.is_dead())
+    }
+
+    /// Look into its node from outside, if that runs.
+    pub fn look<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
+        self.serving.borrow().upgrade().map(|serving| look(&serving.0))
+    }
+
+    pub fn status(&self) -> Option<Status> {
+        self.look(Node::status)
+    }
+
+    /// Start a task in its process. There is no result if it does not serve, or dies first.
+    pub fn run<T: 'static>(&self, work: impl AsyncFnOnce(App) -> T + 'static) -> oneshot::Receiver<T> {
+        self.operate(async move |_, app| work(app).await)
+    }
+
+    /// The same with the node itself.
+    pub fn operate<T: 'static>(
+        &self,
+        work: impl AsyncFnOnce(Node, App) -> T + 'static,
+    ) -> oneshot::Receiver<T> {
+        let serving = self.serving.borrow().upgrade().map(|serving| (*serving).clone());
+        match self.process().zip(serving) {
+            Some((process, (node, app))) => process.run(async move { work(node, app).await }),
+            None => oneshot::channel().1,
+        }
+    }
+
+    /// Kill its process, and start none before [`Self::let_up`].
+    pub fn hold_down(&self) {
+        self.held_down.update(|faults| faults + 1);
+        self.end_process();
+    }
+
+    pub fn let_up(&self) {
+        self.held_down.update(|faults| faults - 1);
+    }
+
+    fn end_process(&self) {
+        if let Some(process) = self.process.take() {
+            process.kill();
+        }
+        self.disk().restart(self.loss.replace(Loss::Nothing));
+    }
+
+    /// What the program does on SIGTERM, up to its exit.
+    pub async fn drain(&self) {
+        let stop = async |node: Node, app: App| {
+            app.drain();
+            let _ = node.let_another_lead(Instant::now() + Duration::from_secs(2)).await;
+            sleep(Duration::from_millis(10)).await;
+            let _ = timeout(Duration::from_secs(3), app.withdrawn()).await;
+            node.shutdown().await;
+        };
+        let _ = timeout(Duration::from_secs(10), self.operate(stop)).await;
+    }
+
+    /// During this its node may stop by itself, or refuse to start.
+    pub async fn excused(&self, fault: impl Future<Output = ()>) {
+        self.excuses.update(|faults| faults + 1);
+        self.is_excused.set(true);
+        fault.await;
+        self.excuses.update(|faults| faults - 1);
+    }
+
+    pub(super) async fn supervise(self: Rc<Self>, cluster: Rc<Cluster>) {
+        let (name, dice) = (&self.host.name, cluster.dice.of(&self.host.name));
+        for run in 0_u32.. {
+            dice.rest(0..=200).await;
+            until(|| self.held_down.get() == 0).await;
+            story::tell(name, "", "starts");
+            self.is_excused.set(self.excuses.get() > 0);
+            let process = Process::new(cluster.world.clone(), self.host.clone(), dice.of(&run.to_string()));
+            self.process.replace(Some(process.clone()));
+            let ended = process.run(self.clone().serve(cluster.clone())).await;
+            if self.process.borrow().is_none() {
+                continue;
+            }
+            let has_crashed = process.disk.has_crashed();
+            self.end_process();
+            match ended {
+                Ok(reason) if !has_crashed => {
+                    story::tell(name, "", format_args!("exits: {reason}"));
+                    story::count("nodes: stopped by themselves", 1);
+                    if !self.is_excused.get() {
+                        story::broken(Violation::new(
+                            "C14",
+                            "",
+                            format!("{name} exits for no fault: {reason}"),
+                        ));
+                    }
+                    sleep(Duration::from_millis(500)).await;
+                }
+                _ => {
+                    story::tell(name, "", "dies in the middle of work on its disk");
+                    story::count("nodes: died in the middle of disk work", 1);
+                }
+            }
+        }
+    }
+
+    /// The program. Answers why it has ended.
+    async fn serve(self: Rc<Self>, cluster: Rc<Cluster>) -> String {
+        let node = match self.start_node(&cluster).await {
+            Ok(node) => node,
+            Err(reason) => return reason,
+        };
+        let serving = Rc::new((node.clone(), App::new(node.clone(), Config::default())));
+        self.serving.replace(Rc::downgrade(&serving));
+        let _counted = Counted(node.clone());
+        node.stopped().await.to_string()
+    }
+
+    async fn start_node(&self, cluster: &Cluster) -> Result<Node, String> {
+        let start = match &self.start {
+            Some(start) => start.clone(),
+            None if Identity::read(Path::new(DATA))?.is_none() => self.admitted(cluster).await?,
+            None => Start::Found { members: vec![self.member()], token: String::new() },
+        };
+        let listen = SocketAddr::new(self.host.address.get(), PEER_PORT);
+        let options = cluster.plan.setup.of(Options::new(DATA.into(), self.member(), listen, start));
+        Node::start(options, || Box::new(Recipes)).await.map_err(|error| error.to_string())
+    }
+
+    /// `--join`: ask one node after the other until it is admitted.
+    async fn admitted(&self, cluster: &Cluster) -> Result<Start, String> {
+        let key = Key::of(Path::new(DATA)).map_err(|error| error.to_string())?.public();
+        let patience = Duration::from_secs(5);
+        loop {
+            let member = Member { key: Some(key), ..self.member() };
+            let admit = async move |node: Node, _| {
+                let id = node.admit(member, Instant::now() + patience).await.ok()?;
+                let members: Vec<_> = node.members().into_iter().map(|it| (it.id, it.member)).collect();
+                let knows_it = members.iter().any(|(known, _)| *known == id);
+                knows_it.then(|| Start::Join { id, cluster: node.status().cluster, members, votes: true })
+            };
+            let asked = cluster.dice.pick(&cluster.machines());
+            if let Ok(Ok(Some(start))) = timeout(patience, asked.operate(admit)).await {
+                return Ok(start);
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+    }
+}
+
+/// Counts what a node has been through, however it ends.
+struct Counted(Node);
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        let figures = self.0.figures();
+        story::count("nodes: starts", 1);
+        story::count("nodes: checkpoints", figures.checkpoint.written.load(Ordering::Relaxed));
+        story::count("nodes: snapshots installed", figures.snapshots.installed.load(Ordering::Relaxed));
+    }
+}

@@ -1,0 +1,88 @@
+//! What goes wrong in a life. Each fault begins, lasts and ends by itself, so any of them can be left out.
+
+mod directory;
+mod disk;
+mod members;
+mod network;
+mod process;
+
+use std::fmt::Display;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+
+use crate::cluster::{Cluster, Machine};
+use crate::dice::Dice;
+use crate::story;
+
+/// A kind of fault.
+#[derive(Debug)]
+pub struct Kind {
+    pub name: &'static str,
+    pub run: for<'a> fn(&'a Blow) -> LocalBoxFuture<'a, ()>,
+}
+
+macro_rules! kinds {
+    ($($room:ident::$name:ident,)*) => {
+        &[$(Kind { name: stringify!($name), run: |blow| $room::$name(blow).boxed_local() }),*]
+    };
+}
+
+pub const ALL: &[Kind] = kinds! {
+    network::loss,
+    network::delay,
+    network::isolation,
+    network::one_way_cut,
+    network::partition,
+    network::reset,
+    network::slow_callers,
+    process::kill,
+    process::restart,
+    process::pause,
+    process::power_cut,
+    process::blackout,
+    process::clock_jump,
+    process::upgrade,
+    disk::torn_write,
+    disk::io_error,
+    disk::full_disk,
+    disk::stalled_disk,
+    directory::empty_directory,
+    directory::older_directory,
+    directory::copied_directory,
+    members::join,
+    members::leave,
+    members::relocate,
+    members::transfer,
+};
+
+/// One fault as it happens.
+pub struct Blow {
+    pub cluster: Rc<Cluster>,
+    pub dice: Dice,
+    pub lasts: Duration,
+}
+
+impl Blow {
+    /// Half the time the leader.
+    fn victim(&self) -> Rc<Machine> {
+        let (hits_leader, anybody) = (self.dice.chance(0.4), self.dice.pick(&self.cluster.machines()));
+        self.cluster.leader().filter(|_| hits_leader).unwrap_or(anybody)
+    }
+
+    fn others(&self, than: &Rc<Machine>) -> Vec<Rc<Machine>> {
+        self.cluster.machines().into_iter().filter(|other| !Rc::ptr_eq(other, than)).collect()
+    }
+
+    /// Tell what is so from now on, and wait until it is over.
+    async fn last(&self, what: impl Display) {
+        tell(format_args!("{what} for {:?}", self.lasts));
+        tokio::time::sleep(self.lasts).await;
+    }
+}
+
+fn tell(what: impl Display) {
+    story::tell("FAULT", "", what);
+}

@@ -1,0 +1,94 @@
+//! A member on a data directory that is not its own of today. It must do no harm until the operator has replaced it.
+//!
+//! Such a directory is known by what the others remember of its member (ADR 0017), so each of these faults waits until all
+//! of them have written down more than the directory holds.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_raft::files::sim::SimDisk;
+use coracle_raft::types::NodeId;
+use tokio::time::timeout;
+
+use super::{Blow, tell};
+use crate::cluster::{DATA, Machine, until};
+use crate::story;
+
+impl Blow {
+    /// A member of three or more, and an outdated disk for it: a copy of its own, or else an empty one.
+    async fn outdated(&self, is_copy: bool) -> Option<(Rc<Machine>, SimDisk)> {
+        let victim = self.victim();
+        let (status, others) = (victim.status()?, self.others(&victim));
+        if others.len() < 2 {
+            return None;
+        }
+        let (disk, last) = if is_copy {
+            tell(format_args!("the directory of {} is copied", victim.name));
+            (victim.disk().copy(), status.last_log)
+        } else {
+            (SimDisk::new(self.dice.any()), 0)
+        };
+        disk.set_capacity(None);
+        let known = until(|| others.iter().all(|other| remembered(other, status.id) > Some(last)));
+        timeout(Duration::from_secs(6), known).await.ok()?;
+        Some((victim, disk))
+    }
+
+    async fn swap_disk(&self, is_copy: bool) {
+        let Some(_operator) = self.operator().await else { return };
+        let Some((victim, disk)) = self.outdated(is_copy).await else { return };
+        // The worst order: some members miss what the victim acknowledges, and then only they are there to meet it.
+        let others = if self.dice.chance(0.5) { self.others(&victim) } else { Vec::new() };
+        let (behind, ahead) = others.split_at(others.len() / 2);
+        for machine in behind {
+            tell(format_args!("{} is killed", machine.name));
+            machine.hold_down();
+        }
+        self.dice.rest(200..=2000).await;
+        victim.hold_down();
+        victim.host.disk.replace(disk);
+        tell(format_args!(
+            "{} is restarted on {}",
+            victim.name,
+            if is_copy { "that copy" } else { "an empty disk" }
+        ));
+        story::count("members: started on an outdated directory", 1);
+        behind.iter().chain([&victim]).for_each(|machine| machine.let_up());
+        let replaced = async {
+            futures::future::join_all(ahead.iter().map(|machine| self.keep_down(machine, "is killed"))).await;
+            self.dice.rest(200..=2000).await;
+            tell(format_args!("{} is stopped", victim.name));
+            victim.hold_down();
+            self.remove(&victim).await;
+        };
+        victim.excused(replaced).await;
+        self.add().await;
+    }
+}
+
+/// Up to which log index a machine has written down that a member has acknowledged.
+fn remembered(machine: &Machine, member: NodeId) -> Option<u64> {
+    let text = String::from_utf8(machine.disk().contents(&Path::new(DATA).join("PEERS"))?).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(&format!("{member} "))?.parse().ok())
+}
+
+pub async fn empty_directory(blow: &Blow) {
+    blow.swap_disk(false).await;
+}
+
+pub async fn older_directory(blow: &Blow) {
+    blow.swap_disk(true).await;
+}
+
+/// A second machine runs on a copy, beside the member itself.
+pub async fn copied_directory(blow: &Blow) {
+    let Some(_operator) = blow.operator().await else { return };
+    let Some((original, disk)) = blow.outdated(true).await else { return };
+    let host = blow.cluster.host(original.host.build.get());
+    host.disk.replace(disk);
+    let twin = blow.cluster.switch_on(Machine::new(original.name.clone(), host, original.start.clone()));
+    twin.excused(blow.last(format_args!("{} runs on that copy", twin.host.name))).await;
+    blow.cluster.switch_off(&twin);
+    story::count("members: run twice", 1);
+}

@@ -1,0 +1,60 @@
+//! Faults of disks.
+
+use std::io::ErrorKind;
+
+use coracle_raft::files::sim::{Loss, Operation};
+use tokio::time::{Instant, timeout};
+
+use super::{Blow, tell};
+use crate::cluster::until;
+
+/// The machine dies in the middle of some operation of its disk, and perhaps again while it recovers.
+pub async fn torn_write(blow: &Blow) {
+    let victim = blow.victim();
+    for _ in 0..blow.dice.draw(1..=3) {
+        let (after, loss) = (blow.dice.draw(0..60), blow.dice.pick(&[Loss::Nothing, Loss::Some, Loss::Some]));
+        let how = if loss == Loss::Nothing { "is killed" } else { "loses power" };
+        tell(format_args!("{} {how} after {after} more operations of its disk", victim.host.name));
+        victim.loss.set(loss);
+        victim.disk().crash_after(after);
+        let died = async {
+            until(|| victim.process().is_some()).await;
+            let process = victim.process();
+            until(|| process.as_ref().is_none_or(|process| process.is_dead())).await;
+        };
+        let _ = timeout(blow.lasts, died).await;
+        victim.disk().heal();
+    }
+}
+
+/// EIO, once. What a failed sync should have written stays readable until the machine loses power, as on Linux.
+pub async fn io_error(blow: &Blow) {
+    use Operation::{Allocate, Create, Read, Remove, Rename, Sync, SyncDir, Write};
+    let victim = blow.victim();
+    let operation = blow
+        .dice
+        .pick(&[Sync, Sync, Sync, Sync, Write, Write, Read, Allocate, Create, Rename, Remove, SyncDir]);
+    let after = blow.dice.draw(0..8);
+    victim.disk().fail(operation, after, ErrorKind::Other);
+    let name = &victim.host.name;
+    victim
+        .excused(blow.last(format_args!("the disk of {name} would fail {operation:?} number {after}")))
+        .await;
+    victim.disk().heal();
+    if blow.dice.chance(0.5) {
+        blow.unplug(&victim).await;
+    }
+}
+
+pub async fn full_disk(blow: &Blow) {
+    let (victim, room) = (blow.victim(), blow.dice.pick(&[0, 8 << 10, 100 << 10, 2 << 20]));
+    victim.disk().set_capacity(Some(victim.disk().used() + room));
+    blow.last(format_args!("the disk of {} has {room} bytes left", victim.host.name)).await;
+    victim.disk().set_capacity(None);
+}
+
+pub async fn stalled_disk(blow: &Blow) {
+    let host = &blow.victim().host;
+    host.disk_stalls.update(|until| until.max(Instant::now() + blow.lasts));
+    blow.last(format_args!("the disk of {} stands still", host.name)).await;
+}

@@ -1,0 +1,119 @@
+//! Members that come, go and move, while all other faults go on.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_raft::Node;
+use coracle_raft::types::NodeId;
+use coracle_store::Level;
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Blow, tell};
+use crate::cluster::{Machine, until};
+use crate::story;
+use crate::verdict::Violation;
+
+const MEMBERS_MAX: usize = 5;
+const PATIENCE: Duration = Duration::from_secs(3);
+
+impl Blow {
+    /// The operator, unless it is busy. It begins when all have heard of what it did last.
+    pub(super) async fn operator(&self) -> Option<MutexGuard<'_, ()>> {
+        let operator = self.cluster.operator.try_lock().ok()?;
+        until(|| self.cluster.agrees_on_members()).await;
+        Some(operator)
+    }
+
+    pub(super) fn id_of(&self, machine: &Machine) -> Option<NodeId> {
+        let ledger = self.cluster.world.ledger.borrow();
+        ledger.membership.nodes().find(|(_, member)| member.name == machine.name).map(|(id, _)| *id)
+    }
+
+    /// A new machine joins.
+    pub(super) async fn add(&self) {
+        let host = self.cluster.host(Level::NEWEST);
+        tell(format_args!("{} is new, and joins", host.name));
+        self.cluster.switch_on(Machine::new(host.name.clone(), host, None));
+        self.interrupted(until(|| self.cluster.agrees_on_members())).await;
+        story::count("members: joined", 1);
+    }
+
+    /// Ask any node, again and again, to remove a member. It may run on for a while after that.
+    pub(super) async fn remove(&self, machine: &Rc<Machine>) {
+        let removed = async {
+            while let Some(id) = self.id_of(machine) {
+                let asked = self.dice.pick(&self.cluster.machines());
+                tell(format_args!("{} is asked to remove {}", asked.host.name, machine.name));
+                let remove = async move |node: Node, _| node.remove(id, Instant::now() + PATIENCE).await;
+                if let Ok(Ok(Ok(()))) = timeout(PATIENCE, asked.operate(remove)).await
+                    && self.id_of(machine).is_some()
+                {
+                    let what =
+                        format!("{} says that {} is removed, and it is not", asked.host.name, machine.name);
+                    story::broken(Violation::new("M1", "", what));
+                }
+                self.dice.rest(100..=1000).await;
+            }
+        };
+        machine.excused(self.interrupted(removed)).await;
+        tell(format_args!("{} is switched off for good", machine.host.name));
+        self.cluster.switch_off(machine);
+        story::count("members: removed", 1);
+    }
+
+    /// A change of voters has two steps within milliseconds, which chance would seldom hit: aim at them half the time.
+    async fn interrupted(&self, change: impl Future<Output = ()>) {
+        let mut change = std::pin::pin!(change);
+        let is_half_way = |node: &Node| node.members().iter().any(|member| member.change.is_some());
+        let half_way = async {
+            loop {
+                match self.cluster.leader() {
+                    Some(leader) if leader.look(is_half_way) == Some(true) => return leader,
+                    _ => sleep(Duration::from_millis(3)).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = &mut change => return,
+            leader = half_way, if self.dice.chance(0.5) => self.keep_down(&leader, "is killed half-way").await,
+        }
+        change.await;
+    }
+}
+
+pub async fn join(blow: &Blow) {
+    let Some(_operator) = blow.operator().await else { return };
+    if blow.cluster.machines().len() < MEMBERS_MAX {
+        blow.add().await;
+    }
+}
+
+pub async fn leave(blow: &Blow) {
+    let Some(_operator) = blow.operator().await else { return };
+    if blow.cluster.machines().len() > 1 {
+        blow.remove(&blow.victim()).await;
+    }
+}
+
+/// A machine comes back at another address, of which nobody is told.
+pub async fn relocate(blow: &Blow) {
+    let Some(_operator) = blow.operator().await else { return };
+    // A member proves who it is by its key, which a founder tells in its first seconds.
+    until(|| blow.cluster.world.ledger.borrow().membership.nodes().all(|(_, member)| member.key.is_some()))
+        .await;
+    let (victim, address) = (blow.victim(), blow.cluster.address());
+    victim.host.address.set(address);
+    blow.keep_down(&victim, &format!("moves to {address}")).await;
+    until(|| blow.cluster.agrees_on_members()).await;
+    story::count("members: moved", 1);
+}
+
+pub async fn transfer(blow: &Blow) {
+    let (asked, heir) = (blow.victim(), blow.dice.pick(&blow.cluster.machines()));
+    let Some(id) = blow.id_of(&heir) else { return };
+    tell(format_args!("{} is asked to let {} lead", asked.host.name, heir.name));
+    let _ =
+        asked.operate(async move |node: Node, _| node.transfer(id, Instant::now() + PATIENCE).await).await;
+}

@@ -1,0 +1,80 @@
+//! Faults of the network.
+
+use std::rc::Rc;
+
+use tokio::time::Instant;
+
+use super::{Blow, tell};
+use crate::cluster::Machine;
+use crate::world::Harm;
+
+pub const CUT: Harm = Harm::Loss(1.0);
+
+impl Blow {
+    fn harm(&self, from: &Machine, to: &Machine, harm: Harm) {
+        self.cluster.world.network.harm((from.host.address.get(), to.host.address.get()), harm, self.lasts);
+    }
+
+    /// All ways to and from a machine.
+    pub(super) fn surround(&self, machine: &Rc<Machine>, harm: Harm) {
+        for other in self.others(machine) {
+            self.harm(machine, &other, harm);
+            self.harm(&other, machine, harm);
+        }
+    }
+}
+
+pub async fn loss(blow: &Blow) {
+    let (victim, part) = (blow.victim(), blow.dice.pick(&[0.02, 0.1, 0.4]));
+    blow.surround(&victim, Harm::Loss(part));
+    blow.last(format_args!("{} loses {part} of its packets", victim.host.name)).await;
+}
+
+pub async fn delay(blow: &Blow) {
+    let (victim, most) = (blow.victim(), blow.dice.pick(&[30, 200, 900]));
+    blow.surround(&victim, Harm::Delay(most));
+    blow.last(format_args!("packets of {} take up to {most}ms", victim.host.name)).await;
+}
+
+pub async fn isolation(blow: &Blow) {
+    let victim = blow.victim();
+    blow.surround(&victim, CUT);
+    blow.last(format_args!("{} is cut off from its peers", victim.host.name)).await;
+}
+
+pub async fn one_way_cut(blow: &Blow) {
+    let (victim, is_deaf) = (blow.victim(), blow.dice.chance(0.5));
+    for other in blow.others(&victim) {
+        let (from, to) = if is_deaf { (&other, &victim) } else { (&victim, &other) };
+        blow.harm(from, to, CUT);
+    }
+    let how = if is_deaf { "hears no peer" } else { "is heard by no peer" };
+    blow.last(format_args!("{} {how}", victim.host.name)).await;
+}
+
+/// Any pairs: halves, bridges, rings.
+pub async fn partition(blow: &Blow) {
+    let (machines, mut cut) = (blow.cluster.machines(), Vec::new());
+    for (at, one) in machines.iter().enumerate() {
+        for other in machines[..at].iter().filter(|_| blow.dice.chance(0.5)) {
+            blow.harm(one, other, CUT);
+            blow.harm(other, one, CUT);
+            cut.push(format!("{}-{}", other.host.name, one.host.name));
+        }
+    }
+    blow.last(format_args!("the links [{}] are cut", cut.join(" "))).await;
+}
+
+pub async fn reset(blow: &Blow) {
+    let victim = blow.victim();
+    for _ in 0..blow.dice.draw(1..=4) {
+        tell(format_args!("the connections of {} are reset", victim.host.name));
+        blow.cluster.world.network.reset(victim.host.address.get());
+        blow.dice.rest(300..=600).await;
+    }
+}
+
+pub async fn slow_callers(blow: &Blow) {
+    blow.cluster.weather.callers_suffer.update(|until| until.max(Instant::now() + blow.lasts));
+    blow.last("some requests, answers and hang-ups of callers are held up").await;
+}

@@ -1,0 +1,111 @@
+//! The log as it was first applied, by whichever node. Nothing is ever compacted here.
+//!
+//! Each later application of an entry, by another node or after a restart, must be the same in all (C2).
+
+use std::sync::Arc;
+
+use coracle_raft::types::{self, EntryPayload, Membership};
+use coracle_store::{Change, Command, Level, Reply, Revision, Store, Timestamp};
+
+use crate::story::{self, Time};
+use crate::verdict::{Verdict, ensure};
+
+/// See the module.
+#[derive(Default)]
+pub struct Ledger {
+    /// By log index.
+    pub entries: Vec<Entry>,
+    /// The newest one.
+    pub membership: Membership,
+}
+
+/// An entry of the log, and what it did.
+#[derive(Debug)]
+pub struct Entry {
+    /// When it was first applied. Nobody can have been told of it before.
+    pub at: Time,
+    pub term: u64,
+    /// `None` for the entries of Raft itself.
+    pub command: Option<Command>,
+    pub reply: Reply,
+    pub change: Option<Arc<Change>>,
+    /// Of the state afterwards: log time, level, revision, and how far history is compacted.
+    pub time: Timestamp,
+    pub level: Level,
+    pub revision: Revision,
+    pub compacted: Revision,
+    hash: u128,
+    payload: EntryPayload,
+}
+
+impl Ledger {
+    /// A node has applied an entry.
+    pub fn note(&mut self, node: &str, entry: &types::Entry, reply: &Reply, store: &Store) -> Verdict {
+        let index = usize::try_from(entry.log_id.index).expect("lives are short");
+        let term = entry.log_id.leader_id.term;
+        if let Some(first) = self.entries.get(index) {
+            let Entry { at, command, .. } = first;
+            ensure!(
+                (term, &entry.payload) == (first.term, &first.payload),
+                "C1",
+                "",
+                "entry {index} of term {} was applied at {at:?} and is lost: {node} applies another one of term {term}",
+                first.term
+            );
+            ensure!(
+                *reply == first.reply,
+                "C2",
+                "",
+                "{node} answers entry {index} with {reply:?}, and at {at:?} it was {:?}: {command:?}",
+                first.reply
+            );
+            ensure!(
+                (store.hash(), store.revision(), store.now()) == (first.hash, first.revision, first.time),
+                "C2",
+                "",
+                "entry {index} leaves another state at {node} than it did at {at:?}: {command:?}"
+            );
+            return Ok(());
+        }
+        ensure!(
+            index == self.entries.len(),
+            "C2",
+            "",
+            "{node} applies entry {index}, and nobody the one before"
+        );
+        let mut command = None;
+        match &entry.payload {
+            EntryPayload::Normal(payload) => command = Command::decode(&payload.command).ok(),
+            EntryPayload::Membership(membership) => self.membership = membership.clone(),
+            EntryPayload::Blank => {}
+        }
+        self.entries.push(Entry {
+            at: story::now(),
+            term,
+            command,
+            reply: reply.clone(),
+            change: store.changes_after(self.revision()).ok().and_then(|mut changes| changes.next().cloned()),
+            time: store.now(),
+            level: store.level(),
+            revision: store.revision(),
+            compacted: store.compact_revision(),
+            hash: store.hash(),
+            payload: entry.payload.clone(),
+        });
+        Ok(())
+    }
+
+    pub fn revision(&self) -> Revision {
+        self.entries.last().map_or(Revision(0), |entry| entry.revision)
+    }
+
+    /// The entry that made a revision.
+    pub fn made(&self, revision: Revision) -> Option<&Entry> {
+        self.entries.get(self.entries.partition_point(|entry| entry.revision < revision))
+    }
+
+    /// Each revision in order, with the entry that made it.
+    pub fn changes(&self) -> impl Iterator<Item = (&Entry, &Change)> {
+        self.entries.iter().filter_map(|entry| Some((entry, entry.change.as_deref()?)))
+    }
+}

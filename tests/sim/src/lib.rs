@@ -1,0 +1,25 @@
+//! Whole clusters in one thread, each life from one seed (docs/SIMULATION.md).
+//!
+//! A [`Plan`] is drawn from the seed. [`live`] builds a `world`, starts a `cluster` of real nodes in it, and runs each
+//! `fault` and each `load` of the plan. Loads judge what their callers were told by the `ledger`.
+
+mod client;
+mod cluster;
+mod dice;
+mod fault;
+mod ledger;
+mod life;
+mod load;
+mod plan;
+mod scene;
+mod search;
+mod shorten;
+mod story;
+mod verdict;
+mod world;
+
+pub use life::{Life, live, tell};
+pub use plan::{Plan, Wishes};
+pub use search::{Search, Totals};
+pub use shorten::shorten;
+pub use verdict::Violation;

@@ -1,0 +1,129 @@
+//! One life: found a cluster, run faults and loads, let it recover, cut the power of all, and compare what is left.
+
+use std::fmt::Write as _;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_raft::files::sim::Loss;
+use futures::future::join_all;
+use futures::{FutureExt, TryFutureExt};
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::Cluster;
+use crate::dice::Dice;
+use crate::fault::Blow;
+use crate::plan::Plan;
+use crate::scene::Scene;
+use crate::story::{self, Line, Story, Time};
+use crate::verdict::{Verdict, Violation};
+
+/// For the faults, the operator's work among them; and once more for the loads to finish in the calm.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// How a life went.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Life {
+    pub(crate) lasted: Time,
+    pub(crate) story: Story,
+}
+
+/// Run a life on this thread.
+#[must_use]
+pub fn live(plan: &Plan) -> Life {
+    run(plan, false)
+}
+
+/// The same, and keep the lines of its story.
+#[must_use]
+pub fn tell(plan: &Plan) -> Life {
+    run(plan, true)
+}
+
+fn run(plan: &Plan, is_told: bool) -> Life {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.expect("timers need nothing of the system").block_on(async {
+        story::begin(is_told);
+        let cluster = Cluster::found(plan.clone());
+        let scheduler = &cluster.world.scheduler;
+        scheduler.run(course(cluster.clone()).unwrap_or_else(story::broken)).await;
+        for machine in cluster.machines() {
+            machine.hold_down();
+            if is_told {
+                machine.disk().image().iter().for_each(|(_, bytes)| story::digest(bytes));
+            }
+        }
+        scheduler.end(|_| true);
+        story::count("entries", cluster.world.ledger.borrow().entries.len() as u64);
+        Life { lasted: story::now(), story: story::end() }
+    })
+}
+
+async fn course(cluster: Rc<Cluster>) -> Verdict {
+    let beside = |work| {
+        let (task, ended) = FutureExt::remote_handle(TryFutureExt::unwrap_or_else(work, story::broken));
+        cluster.world.scheduler.spawn(None, task);
+        ended
+    };
+    let (watched, founded) = (cluster.clone(), cluster.clone());
+    let _leaders = beside(async move { watched.has_one_leader_a_term().await }.boxed_local());
+    let loads =
+        cluster.plan.loads.iter().map(|load| beside((load.run)(Scene::new(cluster.clone(), load.name))));
+    let loads = join_all(loads);
+
+    let first_fault = cluster.plan.faults.first().map_or(PATIENCE, |fault| fault.at);
+    if let Ok(whole) = timeout(first_fault, founded.recovers()).await {
+        whole?;
+        cluster.weather.clear_up();
+    }
+    let faults = cluster.plan.faults.iter().cloned().map(|fault| {
+        let blow = Blow { cluster: cluster.clone(), dice: Dice::new(fault.seed), lasts: fault.lasts };
+        let strike = async move {
+            sleep(fault.at.saturating_sub(story::now())).await;
+            blow.cluster.weather.cloud_over();
+            story::count("faults", 1);
+            (fault.kind.run)(&blow).await;
+            Ok(())
+        };
+        beside(strike.boxed_local())
+    });
+    let ended = timeout(PATIENCE, join_all(faults)).await;
+    ended.map_err(|_| cluster.stuck("M1", "a change of members comes to no end"))?;
+
+    story::tell("CALM", "", "the faults are over");
+    cluster.recovers().await?;
+    cluster.weather.calm_down();
+    timeout(PATIENCE, loads).await.map_err(|_| cluster.stuck("C14", "the callers come to no end"))?;
+    cluster.has_one_state().await?;
+
+    story::tell("FAULT", "", "at last all machines lose power");
+    for machine in cluster.machines() {
+        machine.loss.set(Loss::Some);
+        machine.hold_down();
+        machine.let_up();
+    }
+    cluster.recovers().await?;
+    cluster.has_one_state().await
+}
+
+impl Life {
+    #[must_use]
+    pub fn violation(&self) -> Option<&Violation> {
+        self.story.violation.as_ref()
+    }
+
+    /// What happened, in order. Unless it is to be `whole`, calls about other keys and names than the violation are left out.
+    #[must_use]
+    pub fn story(&self, is_whole: bool) -> String {
+        let subject = self.violation().map_or("", |violation| &violation.subject);
+        let is_needed = |line: &&Line| is_whole || line.subject.is_empty() || line.subject == subject;
+        let mut text = String::new();
+        for line in self.story.lines.iter().flatten().filter(is_needed) {
+            let _ = writeln!(text, "{line}");
+        }
+        let _ = match self.violation() {
+            Some(violation) => write!(text, "BROKEN {violation}"),
+            None => write!(text, "all holds after {:?}; digest {:016x}", self.lasted, self.story.digest),
+        };
+        text
+    }
+}

@@ -1,0 +1,80 @@
+//! Many lives, on many threads.
+
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, mpsc};
+use std::thread;
+use std::time::Duration;
+
+use crate::life::{Life, live, tell};
+use crate::plan::{Plan, Wishes};
+use crate::verdict::Violation;
+
+/// Futures of a build without optimisation are large.
+const STACK: usize = 32 << 20;
+
+/// Which lives to run.
+pub struct Search {
+    pub seeds: Range<u64>,
+    pub wishes: Wishes,
+    pub threads: usize,
+    /// Run each twice, and demand the same bytes.
+    pub is_twice: bool,
+}
+
+/// What the lives so far add up to.
+#[derive(Debug, Default)]
+pub struct Totals {
+    pub lives: u64,
+    pub simulated: Duration,
+    pub counts: BTreeMap<&'static str, u64>,
+    /// By seed.
+    pub violations: BTreeMap<u64, Violation>,
+}
+
+impl Search {
+    /// Run until the seeds are used up or `progress`, which hears of each life, says so. Lives under way are finished: so
+    /// the lowest failing seed does not depend on the threads.
+    ///
+    /// # Panics
+    /// If the system gives no thread.
+    pub fn run(&self, mut progress: impl FnMut(u64, &Totals) -> ControlFlow<()>) -> Totals {
+        let (seeds, is_over) = (Mutex::new(self.seeds.clone()), AtomicBool::new(false));
+        let next = || if is_over.load(Ordering::Relaxed) { None } else { seeds.lock().unwrap().next() };
+        let mut totals = Totals::default();
+        thread::scope(|scope| {
+            let (ended, lives) = mpsc::channel();
+            for ended in vec![ended; self.threads] {
+                let work =
+                    move || std::iter::from_fn(next).for_each(|seed| _ = ended.send((seed, self.live(seed))));
+                thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work).expect("a thread");
+            }
+            for (seed, Life { lasted, story }) in lives {
+                totals.lives += 1;
+                totals.simulated += lasted;
+                totals.violations.extend(story.violation.map(|violation| (seed, violation)));
+                for (what, count) in story.counts {
+                    *totals.counts.entry(what).or_default() += count;
+                }
+                is_over.fetch_or(progress(seed, &totals).is_break(), Ordering::Relaxed);
+            }
+        });
+        totals
+    }
+
+    fn live(&self, seed: u64) -> Life {
+        let plan = Plan::draw(seed, &self.wishes);
+        if !self.is_twice {
+            return live(&plan);
+        }
+        let (mut one, other) = (tell(&plan), tell(&plan));
+        if one != other {
+            let (ours, theirs) = (one.story(true), other.story(true));
+            let (ours, theirs) = ours.lines().zip(theirs.lines()).find(|(a, b)| a != b).unwrap_or_default();
+            one.story.violation =
+                Some(Violation::new("twice", "", format!("two runs differ:\n{ours}\n{theirs}")));
+        }
+        one
+    }
+}

@@ -1,0 +1,45 @@
+//! A failing life without what it does not need.
+//!
+//! Whatever is left out moves everything after it by a little, and a race may then go the other way. So each shorter plan
+//! gets several tries with other luck.
+
+use crate::life::live;
+use crate::plan::Plan;
+use crate::story::Time;
+
+const TRIES: u64 = 4;
+
+/// A plan that breaks the same rule with as few loads, callers and faults as were found to do.
+#[must_use]
+pub fn shorten(mut plan: Plan) -> Plan {
+    let broken = |plan: &Plan| live(plan).violation().map(|violation| violation.rule);
+    let Some(rule) = broken(&plan) else { return plan };
+    let mut attempt = |change: &dyn Fn(&mut Plan)| {
+        let mut shorter = plan.clone();
+        change(&mut shorter);
+        let mut tries = (0..TRIES).map(|n| Plan { luck: shorter.luck.wrapping_add(n), ..shorter.clone() });
+        if let Some(shorter) = tries.find(|shorter| broken(shorter) == Some(rule)) {
+            plan = shorter;
+        }
+        (plan.loads.len(), plan.faults.len())
+    };
+    let mut size = attempt(&|plan| plan.has_few_callers = true);
+    loop {
+        let before = size;
+        for fault in (0..size.1).rev() {
+            size = attempt(&|plan| _ = plan.faults.remove(fault));
+        }
+        for load in (0..size.0).rev() {
+            size = attempt(&|plan| _ = plan.loads.remove(load));
+        }
+        if size == before {
+            break;
+        }
+    }
+    attempt(&|plan| {
+        let idle =
+            plan.faults.first().map_or(Time::ZERO, |first| first.at.saturating_sub(Time::from_secs(3)));
+        plan.faults.iter_mut().for_each(|fault| fault.at -= idle);
+    });
+    plan
+}

@@ -1,0 +1,126 @@
+//! The story of the life that this thread runs: what happened in order, what was counted, and what broke first.
+//!
+//! It belongs to the thread because the nodes' log lines and panics arrive there.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::{self, Display, Write as _};
+use std::sync::Once;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::field::Field;
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::verdict::Violation;
+use crate::world::Process;
+
+/// Simulated time since the life began.
+pub type Time = Duration;
+
+/// See the module.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Story {
+    /// `None` if nobody is going to read them.
+    pub lines: Option<Vec<Line>>,
+    pub counts: BTreeMap<&'static str, u64>,
+    /// Of all bytes between peers, with their times, and of the disks at the end.
+    pub digest: u64,
+    pub violation: Option<Violation>,
+}
+
+/// One thing that happened.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Line {
+    pub at: Time,
+    pub who: String,
+    /// The key or name of a call; nothing for what concerns the cluster.
+    pub subject: String,
+    pub what: String,
+}
+
+impl Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { at, who, subject, what } = self;
+        let colon = if subject.is_empty() { "" } else { ": " };
+        write!(f, "{:7.3} {who:<12} {subject}{colon}{what}", at.as_secs_f64())
+    }
+}
+
+thread_local! {
+    static CURRENT: RefCell<Option<(Instant, Story)>> = const { RefCell::new(None) };
+}
+
+pub fn begin(is_told: bool) {
+    static LISTENING: Once = Once::new();
+    LISTENING.call_once(listen);
+    CURRENT.set(Some((Instant::now(), Story { lines: is_told.then(Vec::new), ..Story::default() })));
+}
+
+pub fn end() -> Story {
+    CURRENT.take().expect("a story has begun").1
+}
+
+fn with<T>(change: impl FnOnce(&mut Story) -> T) -> Option<T> {
+    CURRENT.with_borrow_mut(|current| current.as_mut().map(|(_, story)| change(story)))
+}
+
+pub fn now() -> Time {
+    CURRENT.with_borrow(|current| current.as_ref().map(|(began, _)| began.elapsed()).unwrap_or_default())
+}
+
+pub fn tell(who: &str, subject: &str, what: impl Display) {
+    if with(|story| story.lines.is_some() && story.violation.is_none()) == Some(true) {
+        let line = Line { at: now(), who: who.into(), subject: subject.into(), what: what.to_string() };
+        with(|story| story.lines.as_mut().map(|lines| lines.push(line)));
+    }
+}
+
+pub fn count(what: &'static str, times: u64) {
+    with(|story| *story.counts.entry(what).or_default() += times);
+}
+
+pub fn digest(bytes: &[u8]) {
+    let time = u64::from(now().subsec_millis());
+    with(|story| story.digest = xxh3_64_with_seed(bytes, story.digest ^ time));
+}
+
+/// The life ends with the first of these.
+pub fn broken(violation: Violation) {
+    with(|story| _ = story.violation.get_or_insert(violation));
+}
+
+pub fn is_broken() -> bool {
+    with(|story| story.violation.is_some()) == Some(true)
+}
+
+/// Take in what nodes log, and panics, also those that a node catches.
+fn listen() {
+    let ours = Targets::new().with_target("coracle", Level::INFO);
+    tracing::subscriber::set_global_default(tracing_subscriber::registry().with(ours).with(Logged))
+        .expect("nobody else takes the log");
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| match with(|_| ()) {
+        Some(()) => broken(Violation::new("panic", "", panic)),
+        None => print(panic),
+    }));
+}
+
+struct Logged;
+
+impl<S: Subscriber> Layer<S> for Logged {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let Some(process) = Process::current().filter(|process| !process.disk.has_crashed()) else { return };
+        let mut line = String::from("logs:");
+        event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+            let _ = match field.name() {
+                "message" => write!(line, " {value:?}"),
+                name => write!(line, " {name}={value:?}"),
+            };
+        });
+        tell(&process.host.name, "", line);
+    }
+}

@@ -1,0 +1,40 @@
+//! What a check says.
+
+use std::fmt;
+
+pub type Verdict = Result<(), Violation>;
+
+/// A broken promise.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Violation {
+    /// The letters of a rule in docs/GUARANTEES.md.
+    pub rule: &'static str,
+    /// The key or name that it is about, or nothing. The story leaves out calls about others.
+    pub subject: String,
+    pub what: String,
+}
+
+impl Violation {
+    pub(crate) fn new(rule: &'static str, subject: impl fmt::Display, what: impl fmt::Display) -> Self {
+        Self { rule, subject: subject.to_string(), what: what.to_string() }
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { rule, subject, what } = self;
+        if subject.is_empty() { write!(f, "{rule}: {what}") } else { write!(f, "{rule} {subject}: {what}") }
+    }
+}
+
+/// `ensure!(holds, "L2", subject, "what is wrong if not")` returns the violation.
+macro_rules! ensure {
+    ($holds:expr, $rule:expr, $subject:expr, $($what:tt)+) => {
+        let holds: bool = $holds;
+        if !holds {
+            return Err($crate::verdict::Violation::new($rule, &$subject, format_args!($($what)+)));
+        }
+    };
+}
+
+pub(crate) use ensure;

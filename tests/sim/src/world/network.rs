@@ -1,0 +1,187 @@
+//! TCP between peers.
+//!
+//! The bytes of a connection arrive in order, or the connection ends. A lost packet is sent again after a time that doubles,
+//! and holds up all behind it; so connections overtake each other, and what was sent into a cut arrives long afterwards.
+//! Buffers have no bound.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use coracle_raft::world::{Arrivals, Connection};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use crate::dice::Dice;
+use crate::story;
+
+/// When Linux first sends a packet again.
+const RESEND: Duration = Duration::from_millis(200);
+
+/// What happens to packets on their way.
+#[derive(Debug, Clone, Copy)]
+pub enum Harm {
+    /// This part of them is lost: 1 is a cut.
+    Loss(f64),
+    /// Each takes up to so many milliseconds longer.
+    Delay(u64),
+}
+
+/// From one machine to another.
+type Way = (IpAddr, IpAddr);
+
+/// Some bytes, none for the end, or a reset; and when they arrive.
+type Packet = (Instant, Result<Bytes, ErrorKind>);
+
+/// See the module. Clones are the same network.
+#[derive(Clone)]
+pub struct Network(Arc<Mutex<Wires>>);
+
+struct Wires {
+    dice: Dice,
+    /// The longest that an unharmed packet takes, in milliseconds.
+    latency: u64,
+    /// Each with its end.
+    harms: Vec<(Way, Harm, Instant)>,
+    ports: BTreeMap<SocketAddr, UnboundedSender<(Connection, SocketAddr)>>,
+    open: Vec<(Way, UnboundedSender<Packet>)>,
+}
+
+impl Network {
+    pub fn new(dice: Dice, latency: u64) -> Self {
+        let (harms, ports, open) = Default::default();
+        Self(Arc::new(Mutex::new(Wires { dice, latency, harms, ports, open })))
+    }
+
+    fn wires(&self) -> MutexGuard<'_, Wires> {
+        self.0.lock().unwrap()
+    }
+
+    pub fn harm(&self, way: Way, harm: Harm, lasts: Duration) {
+        let (mut wires, now) = (self.wires(), Instant::now());
+        wires.harms.retain(|(.., until)| *until > now);
+        wires.harms.push((way, harm, now + lasts));
+    }
+
+    /// Reset the connections of a machine. Each end hears of it in its own time, and loses what is sent from now on.
+    pub fn reset(&self, machine: IpAddr) {
+        let wires = self.wires();
+        for (_, end) in wires.open.iter().filter(|((from, to), _)| [*from, *to].contains(&machine)) {
+            let _ = end.send((Instant::now() + wires.dice.millis(0..=300), Err(ErrorKind::ConnectionReset)));
+        }
+    }
+
+    /// When a packet arrives that is sent now.
+    fn arrival(&self, way: Way) -> Instant {
+        let Wires { dice, latency, harms, .. } = &*self.wires();
+        let harms = |at| harms.iter().filter(move |(on, _, until)| *on == way && at < *until).map(|it| it.1);
+        let (mut sent, mut resend) = (Instant::now(), RESEND);
+        while harms(sent).any(|harm| matches!(harm, Harm::Loss(part) if dice.chance(part))) {
+            sent += resend;
+            resend *= 2;
+        }
+        let delay: u64 = harms(sent).map(|harm| if let Harm::Delay(most) = harm { most } else { 0 }).sum();
+        sent + dice.millis(0..=latency + delay)
+    }
+
+    pub(super) fn listen(&self, address: SocketAddr) -> io::Result<Arrivals> {
+        let mut wires = self.wires();
+        if wires.ports.get(&address).is_some_and(|port| !port.is_closed()) {
+            return Err(ErrorKind::AddrInUse.into());
+        }
+        let (port, arrivals) = unbounded_channel();
+        wires.ports.insert(address, port);
+        Ok(arrivals)
+    }
+
+    pub(super) async fn connect(self, from: IpAddr, to: SocketAddr) -> io::Result<Connection> {
+        let (there, back) = ((from, to.ip()), (to.ip(), from));
+        sleep_until(self.arrival(there)).await;
+        sleep_until(self.arrival(back)).await;
+        let port = self.wires().ports.get(&to).cloned().ok_or(ErrorKind::ConnectionRefused)?;
+        let ((to_them, theirs), (to_us, ours)) = (unbounded_channel(), unbounded_channel());
+        let accepted = (self.end(back, to_us, theirs), SocketAddr::new(from, 0));
+        port.send(accepted).map_err(|_| ErrorKind::ConnectionRefused)?;
+        Ok(self.end(there, to_them, ours))
+    }
+
+    fn end(&self, way: Way, out: UnboundedSender<Packet>, inbox: UnboundedReceiver<Packet>) -> Connection {
+        let mut wires = self.wires();
+        wires.open.retain(|(_, end)| !end.is_closed());
+        wires.open.push((way, out.clone()));
+        let arrived = Box::pin(sleep_until(Instant::now()));
+        Box::new(End { network: self.clone(), way, out, inbox, next: None, arrived })
+    }
+}
+
+/// One end of a connection.
+struct End {
+    network: Network,
+    way: Way,
+    out: UnboundedSender<Packet>,
+    inbox: UnboundedReceiver<Packet>,
+    /// What is read next, once it has `arrived`. The end and a reset stay here.
+    next: Option<Result<Bytes, ErrorKind>>,
+    arrived: Pin<Box<Sleep>>,
+}
+
+impl End {
+    fn send(&self, bytes: &[u8]) {
+        story::digest(bytes);
+        let _ = self.out.send((self.network.arrival(self.way), Ok(Bytes::copy_from_slice(bytes))));
+    }
+}
+
+impl Drop for End {
+    fn drop(&mut self) {
+        self.send(&[]);
+    }
+}
+
+impl AsyncRead for End {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.next.is_none() {
+            let (at, next) = ready!(self.inbox.poll_recv(context)).expect("the network keeps a sender");
+            self.arrived.as_mut().reset(at);
+            self.next = Some(next);
+        }
+        ready!(self.arrived.as_mut().poll(context));
+        let mut bytes = self.next.clone().expect("set above")?;
+        if !bytes.is_empty() {
+            into.put_slice(&bytes.split_to(bytes.len().min(into.remaining())));
+            self.next = (!bytes.is_empty()).then_some(Ok(bytes));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for End {
+    /// Now and then takes only a part, so that frames arrive in pieces.
+    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if bytes.is_empty() {
+            return Poll::Ready(Ok(0));
+        }
+        let taken = self.network.wires().dice.draw(1..=32 * bytes.len()).min(bytes.len());
+        self.send(&bytes[..taken]);
+        Poll::Ready(Ok(taken))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.send(&[]);
+        Poll::Ready(Ok(()))
+    }
+}

@@ -1,0 +1,176 @@
+//! One run of the program on a simulated machine: what `coracle_raft::world` answers inside it.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use coracle_raft::files::Files;
+use coracle_raft::files::sim::SimDisk;
+use coracle_raft::types::Entry;
+use coracle_raft::world::{self, Arrivals, Connection, Simulated};
+use coracle_store::{Level, Reply, Store, Timestamp, flaw};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::World;
+use crate::dice::Dice;
+use crate::story;
+
+/// What right wall clocks show when a life begins: the first day of 2027.
+pub const BIRTH: Timestamp = Timestamp(1_798_761_600_000);
+
+/// What a machine is like. Faults change it.
+pub struct Host {
+    pub name: String,
+    pub address: Cell<IpAddr>,
+    pub disk: RefCell<SimDisk>,
+    /// The longest that a piece of work of the disk takes, in milliseconds.
+    pub disk_millis: u64,
+    /// Until then none of it gets done.
+    pub disk_stalls: Cell<Instant>,
+    /// How far the wall clock is ahead, in milliseconds.
+    pub clock_ahead: Cell<i64>,
+    /// The highest level that the installed build knows.
+    pub build: Cell<Level>,
+}
+
+/// See the module.
+pub struct Process {
+    pub host: Rc<Host>,
+    pub disk: SimDisk,
+    own: Weak<Self>,
+    world: Rc<World>,
+    build: Level,
+    dice: Dice,
+    pauses: Cell<u32>,
+    /// Tasks that became ready during a pause.
+    held_back: RefCell<Vec<Waker>>,
+    is_dead: Cell<bool>,
+}
+
+thread_local! {
+    static CURRENT: RefCell<Option<Rc<Process>>> = const { RefCell::new(None) };
+}
+
+impl Process {
+    pub fn new(world: Rc<World>, host: Rc<Host>, dice: Dice) -> Rc<Self> {
+        let (disk, build) = (host.disk.borrow().clone(), host.build.get());
+        let (pauses, held_back, is_dead) = Default::default();
+        Rc::new_cyclic(|own| Self {
+            host,
+            disk,
+            own: own.clone(),
+            world,
+            build,
+            dice,
+            pauses,
+            held_back,
+            is_dead,
+        })
+    }
+
+    /// The one whose task runs now.
+    pub fn current() -> Option<Rc<Self>> {
+        CURRENT.with_borrow(Clone::clone)
+    }
+
+    /// Do something as that process, or as none.
+    pub(super) fn inside(process: Option<&Rc<Self>>, work: impl FnOnce()) {
+        let enter = |process: Option<Rc<Self>>| {
+            let newest = process.as_ref().filter(|process| process.build == Level::NEWEST);
+            flaw::switch_on(newest.and_then(|process| process.world.flaw));
+            let _ = world::enter(process.clone().map(|process| process as _));
+            CURRENT.replace(process)
+        };
+        let before = enter(process.cloned());
+        work();
+        enter(before);
+    }
+
+    /// Start a task of this process. It has no result if the process dies first.
+    pub fn run<T: 'static>(&self, work: impl Future<Output = T> + 'static) -> oneshot::Receiver<T> {
+        let (done, result) = oneshot::channel();
+        if !self.is_dead() {
+            self.world.scheduler.spawn(self.own.upgrade(), work.map(|output| drop(done.send(output))));
+        }
+        result
+    }
+
+    /// `kill -9`. What its tasks do as they are dropped reaches no disk.
+    pub fn kill(&self) {
+        if !self.is_dead.replace(true) {
+            self.disk.crash();
+            self.world
+                .scheduler
+                .end(|owner| owner.is_some_and(|owner| std::ptr::eq(&raw const **owner, self)));
+        }
+    }
+
+    pub fn is_dead(&self) -> bool {
+        self.is_dead.get()
+    }
+
+    /// SIGSTOP, and SIGCONT after a while.
+    pub async fn pause(&self, time: Duration) {
+        self.pauses.update(|pauses| pauses + 1);
+        tokio::time::sleep(time).await;
+        self.pauses.update(|pauses| pauses - 1);
+        self.held_back.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Whether it is paused: then the task is woken afterwards.
+    pub(super) fn holds_back(&self, task: &Waker) -> bool {
+        let is_paused = self.pauses.get() > 0;
+        if is_paused {
+            self.held_back.borrow_mut().push(task.clone());
+        }
+        is_paused
+    }
+}
+
+impl Simulated for Process {
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.world.scheduler.spawn(self.own.upgrade(), task);
+    }
+
+    fn random(&self) -> u64 {
+        self.dice.any()
+    }
+
+    fn wall(&self) -> Timestamp {
+        let passed = u64::try_from(story::now().as_millis()).expect("lives are short");
+        Timestamp((BIRTH.0 + passed).saturating_add_signed(self.host.clock_ahead.get()))
+    }
+
+    fn files(&self) -> Arc<dyn Files> {
+        Arc::new(self.disk.clone())
+    }
+
+    fn disk_time(&self) -> Duration {
+        (self.host.disk_stalls.get() - Instant::now()) + self.dice.millis(0..=self.host.disk_millis)
+    }
+
+    fn listen(&self, address: SocketAddr) -> io::Result<Arrivals> {
+        self.world.network.listen(address)
+    }
+
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Connection>> {
+        self.world.network.clone().connect(self.host.address.get(), address).boxed()
+    }
+
+    fn newest_level(&self) -> Level {
+        self.build
+    }
+
+    fn applied(&self, entry: &Entry, reply: &Reply, store: &Store) {
+        if let Err(violation) = self.world.ledger.borrow_mut().note(&self.host.name, entry, reply, store) {
+            story::broken(violation);
+        }
+    }
+}

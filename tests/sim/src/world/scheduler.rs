@@ -1,0 +1,133 @@
+//! Which task runs next: one of those that are ready, by the dice.
+//!
+//! The order in which tasks were woken plays no part, because tokio draws it for some of its channels. tokio only keeps the
+//! timers: when no task is ready, its paused clock leaps to the next one.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use futures::task::AtomicWaker;
+
+use super::Process;
+use crate::dice::Dice;
+use crate::story::{self, Time};
+use crate::verdict::Violation;
+
+/// Tasks take no simulated time. So many steps in one moment are a loop that waits for nothing.
+const STEPS_MAX: u32 = 1_000_000;
+
+/// See the module.
+pub struct Scheduler {
+    dice: Dice,
+    /// By number; `None` while it runs, and after its end.
+    tasks: RefCell<Vec<Option<Task>>>,
+    ready: Arc<Ready>,
+}
+
+struct Task {
+    work: LocalBoxFuture<'static, ()>,
+    waker: Waker,
+    /// `None` for callers, faults and whatever else is outside the nodes.
+    process: Option<Rc<Process>>,
+}
+
+#[derive(Default)]
+struct Ready {
+    /// Sorted.
+    numbers: Mutex<Vec<usize>>,
+    scheduler: AtomicWaker,
+}
+
+struct Wakes(usize, Arc<Ready>);
+
+impl Wake for Wakes {
+    fn wake(self: Arc<Self>) {
+        let Self(number, ready) = &*self;
+        let mut numbers = ready.numbers.lock().unwrap();
+        if let Err(place) = numbers.binary_search(number) {
+            numbers.insert(place, *number);
+        }
+        ready.scheduler.wake();
+    }
+}
+
+impl Scheduler {
+    pub fn new(dice: Dice) -> Self {
+        Self { dice, tasks: RefCell::default(), ready: Arc::default() }
+    }
+
+    pub fn spawn(&self, process: Option<Rc<Process>>, work: impl Future<Output = ()> + 'static) {
+        let mut tasks = self.tasks.borrow_mut();
+        let waker = Waker::from(Arc::new(Wakes(tasks.len(), self.ready.clone())));
+        waker.wake_by_ref();
+        tasks.push(Some(Task { work: work.boxed_local(), waker, process }));
+    }
+
+    /// Run tasks until `main` has ended or something is broken.
+    pub async fn run(&self, main: impl Future<Output = ()> + 'static) {
+        let first = self.tasks.borrow().len();
+        self.spawn(None, main);
+        let (mut moment, mut steps) = (Time::ZERO, 0);
+        poll_fn(|context| {
+            if std::mem::replace(&mut moment, story::now()) != moment {
+                steps = 0;
+            }
+            while let Some(number) = self.next() {
+                self.step(number);
+                steps += 1;
+                if steps == STEPS_MAX {
+                    story::broken(Violation::new("C14", "", "a task runs on and on, and waits for nothing"));
+                }
+                if story::is_broken() || self.tasks.borrow()[first].is_none() {
+                    return Poll::Ready(());
+                }
+            }
+            self.ready.scheduler.register(context.waker());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    fn next(&self) -> Option<usize> {
+        let mut numbers = self.ready.numbers.lock().unwrap();
+        let count = numbers.len();
+        (count > 0).then(|| numbers.remove(self.dice.draw(0..count)))
+    }
+
+    fn step(&self, number: usize) {
+        let Some(mut task) = self.tasks.borrow_mut()[number].take() else { return };
+        let process = task.process.clone();
+        if process.as_ref().is_some_and(|process| process.holds_back(&task.waker)) {
+            self.tasks.borrow_mut()[number] = Some(task);
+            return;
+        }
+        Process::inside(process.as_ref(), || {
+            let poll = || task.work.poll_unpin(&mut Context::from_waker(&task.waker));
+            // The story has heard of a panic.
+            if let Ok(Poll::Pending) = catch_unwind(AssertUnwindSafe(poll)) {
+                self.tasks.borrow_mut()[number] = Some(task);
+            }
+        });
+        if let Some(process) = process.filter(|process| process.disk.has_crashed()) {
+            process.kill();
+        }
+    }
+
+    /// Drop the tasks of these owners, and those that they start as they are dropped.
+    pub fn end(&self, is_meant: impl Fn(Option<&Rc<Process>>) -> bool) {
+        let mut number = 0;
+        while number < self.tasks.borrow().len() {
+            let task = self.tasks.borrow_mut()[number].take_if(|task| is_meant(task.process.as_ref()));
+            if let Some(Task { work, process, .. }) = task {
+                Process::inside(process.as_ref(), || drop(work));
+            }
+            number += 1;
+        }
+    }
+}
