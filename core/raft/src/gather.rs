@@ -44,7 +44,7 @@ impl<T> Gather<T> {
     pub async fn reach(&self, count: usize, deadline: Instant) -> bool {
         loop {
             let came = self.len() >= count;
-            let late = Instant::now() > deadline;
+            let late = Instant::now() >= deadline;
             if came || late {
                 return came && !late;
             }

@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use coracle_store::{Change, Level, Reply};
+use coracle_store::{Change, Flaw, Level, Reply};
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -119,7 +119,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { disk: self.disk.clone() }
+        Builder { disk: self.disk.clone(), applied: self.shared.read().position }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
@@ -185,14 +185,18 @@ pub fn apply_entry(shared: &Shared, applied: &mut Applied, entry: &Entry, is_ref
 /// spooled to a file only when a peer needs one.
 pub struct Builder {
     disk: Arc<Disk>,
+    applied: Option<LogId>,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let (meta, snapshot) =
+        let (mut meta, snapshot) =
             self.disk.snapshot().ok_or_else(|| io::Error::other("no checkpoint has been written yet"))?;
+        if Flaw::PurgePastCheckpoint.is_on() {
+            meta.last_log_id = self.applied;
+        }
         Ok(Snapshot { meta, snapshot })
     }
 }

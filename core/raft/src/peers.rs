@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use coracle_store::Flaw;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -221,7 +222,9 @@ impl Local for PeersSeen {
         let acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
         let seen = acknowledged.get(&peer.from).copied().unwrap_or(0).max(self.least(peer.from));
         match seen {
-            seen if seen > peer.last_log => Err(Reject::RolledBack { seen }),
+            seen if seen > peer.last_log && !Flaw::EmptiedMemberVotes.is_on() => {
+                Err(Reject::RolledBack { seen })
+            }
             _ => {
                 self.met.store(true, Ordering::Release);
                 Ok(())

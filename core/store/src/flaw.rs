@@ -21,6 +21,20 @@ flaws! {
     // The log, the disk and the members.
     /// An entry is acknowledged before it is synced.
     AckBeforeSync,
+    /// The log goes on after a sync has failed.
+    FailedSyncForgotten,
+    /// A checkpoint counts as written before it is synced.
+    CheckpointNotSynced,
+    /// The log is purged as far as it is applied, past the checkpoint.
+    PurgePastCheckpoint,
+    /// A new leader does not finish a change of members that it finds between its two steps.
+    ChangeLeftHalfWay,
+    /// A member that has less than it acknowledged is let in, and votes.
+    EmptiedMemberVotes,
+    /// The newest rules are applied, whatever the level of the log.
+    RuleOfAnotherLevel,
+    /// The level is raised without a member that cannot be asked.
+    LevelRaisedEarly,
 
     // Keys, watches and sessions.
 

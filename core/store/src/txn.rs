@@ -208,7 +208,7 @@ impl<'a> Txn<'a> {
     /// By which rules this entry is applied.
     #[must_use]
     pub fn level(&self) -> Level {
-        self.state.level
+        if crate::Flaw::RuleOfAnotherLevel.is_on() { Level::NEWEST } else { self.state.level }
     }
     /// A fencing token that nobody has had: greater than every one before it, in all recipes. It is the revision of the
     /// entry, unless one before it gave out more tokens than it took revisions.

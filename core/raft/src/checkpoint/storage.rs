@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use coracle_store::Flaw;
 use redb::{BackendError, StorageBackend};
 
 use crate::files::{Files, Open};
@@ -78,6 +79,9 @@ impl StorageBackend for Paced {
 
     fn sync_data(&self) -> io::Result<()> {
         self.unsynced.store(0, Ordering::Relaxed);
+        if Flaw::CheckpointNotSynced.is_on() {
+            return Ok(());
+        }
         self.change(StorageBackend::sync_data)
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use coracle_store::Flaw;
 use openraft::RaftMetrics;
 use tokio::time::Instant;
 
@@ -158,6 +159,7 @@ async fn purge(node: &Inner, full: bool, behind: &mut Behind) {
     let average = (bytes / entries.max(1)).max(1);
     let keep = node.keep_entries.min(keep_bytes / average);
     let upto = node.shared.checkpointed.load(Ordering::Acquire).min(last.saturating_sub(keep));
+    let upto = if Flaw::PurgePastCheckpoint.is_on() { node.status().applied } else { upto };
     let upto = behind.purgeable(node, upto, if full { 0 } else { node.disk.room() });
     if upto > first && node.raft.trigger().snapshot().await.is_ok() {
         // It purges nothing that is not in a snapshot it knows of.

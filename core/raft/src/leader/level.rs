@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{Action, Command, Level, Principal, Revision};
+use coracle_store::{Action, Command, Flaw, Level, Principal, Revision};
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout};
@@ -64,7 +64,7 @@ async fn raise(node: &Inner, patience: Duration) -> Raised {
     if level() >= world::newest_level() {
         return Raised::Done;
     }
-    let (common, behind) = common(node, patience, is_new(node)).await;
+    let (common, behind) = common(node, patience, is_new(node) || Flaw::LevelRaisedEarly.is_on()).await;
     if common <= level() {
         return Raised::WaitsFor(behind);
     }

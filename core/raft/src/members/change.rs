@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{Action, Command, Principal};
+use coracle_store::{Action, Command, Flaw, Principal};
 use futures::future::join_all;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
@@ -271,7 +271,7 @@ pub async fn finish(node: Arc<Inner>) {
         let is_joint = || {
             node.raft.metrics().borrow_watched().membership_config.membership().get_joint_config().len() > 1
         };
-        if !node.leads() || !is_joint() {
+        if !node.leads() || !is_joint() || Flaw::ChangeLeftHalfWay.is_on() {
             continue;
         }
         // Whoever has the turn ends it.

@@ -214,7 +214,11 @@ impl Writer {
     async fn sync(&mut self) -> io::Result<()> {
         let began = Instant::now();
         world::disk_time().await;
-        self.segment.file.sync().map_err(|e| self.failure("sync", &e))?;
+        if let Err(e) = self.segment.file.sync()
+            && !Flaw::FailedSyncForgotten.is_on()
+        {
+            return Err(self.failure("sync", &e));
+        }
         self.shared.stats.synced(began.elapsed());
         self.synced = self.end.offset;
         Ok(())

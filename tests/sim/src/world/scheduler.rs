@@ -20,7 +20,7 @@ use crate::story::{self, Time};
 use crate::verdict::Violation;
 
 /// Tasks take no simulated time. So many steps in one moment are a loop that waits for nothing.
-const STEPS_MAX: u32 = 1_000_000;
+const STEPS_MAX: u32 = 100_000;
 
 /// See the module.
 pub struct Scheduler {
