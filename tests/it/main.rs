@@ -26,6 +26,7 @@ mod locks;
 mod locks_line;
 mod many;
 mod membership;
+mod mixed;
 mod network;
 mod overload;
 mod pause;

@@ -127,6 +127,7 @@ impl Op {
 /// What a node said of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sample {
+    /// Its id as a member.
     pub node: usize,
     pub term: u64,
     pub leader: Option<String>,

@@ -16,6 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(12);
 pub struct Http {
     base: String,
     client: reqwest::Client,
+    pace: Option<Duration>,
 }
 
 impl Http {
@@ -37,7 +38,13 @@ impl Http {
         crate::certificates::install_crypto();
         let builder = reqwest::Client::builder().no_proxy().tcp_nodelay(true).retry(reqwest::retry::never());
         let client = configure(builder).build().expect("a client");
-        Self { base: base.to_owned(), client }
+        Self { base: base.to_owned(), client, pace: None }
+    }
+
+    /// Each call waits before it is sent, for a random time up to this.
+    #[must_use]
+    pub fn paced(self, pace: Duration) -> Self {
+        Self { pace: Some(pace), ..self }
     }
 
     #[must_use]
@@ -72,6 +79,7 @@ impl Http {
             request: self.client.request(method, format!("{}{path}", self.base)),
             line,
             patience: PATIENCE,
+            pace: self.pace,
         }
     }
 
@@ -116,6 +124,7 @@ pub struct Call {
     request: reqwest::RequestBuilder,
     line: String,
     patience: Duration,
+    pace: Option<Duration>,
 }
 
 impl Call {
@@ -142,6 +151,9 @@ impl Call {
     /// # Errors
     /// No answer: not connected, cut, or out of patience.
     pub async fn send(self) -> Result<Reply> {
+        if let Some(pace) = self.pace {
+            tokio::time::sleep(pace.mul_f64(rand::random())).await;
+        }
         let answer = async {
             let response = self.request.send().await?;
             let (status, headers) = (response.status().as_u16(), response.headers().clone());

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coracle_client::Update;
+use coracle_tests::cables::Cables;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::forwarder::Forwarder;
 use coracle_tests::wait::PATIENCE;
@@ -11,38 +12,24 @@ use reqwest::Method;
 
 use super::{Protocol, becomes, waiters};
 
-/// Where the greeting of a peer has the id of its sender.
-const SENDER: std::ops::Range<usize> = 39..47;
-
 /// Three nodes that reach each other through forwarders.
 struct Wired {
     cluster: Cluster,
     protocol: Protocol,
-    cables: Vec<Forwarder>,
+    cables: Cables,
 }
 
 impl Wired {
     async fn start(is_secure: bool) -> Self {
-        let (mut cluster, mut cables, mut founders) = (Cluster::prepare(3), Vec::new(), Vec::new());
-        for node in &cluster.nodes {
-            let cable = Forwarder::to(node.peer_address()).await;
-            founders.push(format!("{}={}", node.name, cable.address));
-            cables.push(cable);
-        }
-        for (node, cable) in cluster.nodes.iter_mut().zip(&cables) {
-            node.clear_arguments();
-            node.add(&["--initial-cluster", &founders.join(","), "--advertise-peer", &cable.address]);
-        }
+        let mut cluster = Cluster::prepare(3);
+        let cables = Cables::lay(&mut cluster).await;
         let protocol = Protocol::start(&mut cluster, is_secure).await;
         Self { cluster, protocol, cables }
     }
 
     async fn cut_off(&self, alone: usize) {
         let reply = self.cluster.nodes[alone].http().get("/livez").expect(200).await;
-        let id = reply.header("coracle-member").parse::<u64>().unwrap().to_le_bytes();
-        for (index, cable) in self.cables.iter().enumerate() {
-            cable.unplug(move |first| index == alone || first.get(SENDER) == Some(&id));
-        }
+        self.cables.cut_off(alone, reply.header("coracle-member").parse().unwrap());
     }
 }
 
@@ -80,7 +67,7 @@ async fn a_leader_that_is_cut_off_sends_everybody_away() {
     other.post(&format!("/v1/locks/l/renew?session={session}"), "").expect(200).await;
     stale.until("progress", PATIENCE).await;
     bounded.await.unwrap();
-    wired.cables.iter().for_each(|cable| cable.unplug(|_| false));
+    wired.cables.mend();
     becomes(http, "/v1/kv/k?wait=2s", 304).await;
 }
 

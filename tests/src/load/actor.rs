@@ -50,7 +50,7 @@ impl Actor {
                 && let Some(session) = session.take()
             {
                 // With it go its keys.
-                let _ = self.shared.nodes[self.node].delete(&format!("/v1/sessions/{session}")).send().await;
+                self.close_session(&session).await;
                 continue;
             }
             if self.draw.chance(3) {
@@ -80,12 +80,12 @@ impl Actor {
                     continue;
                 };
                 let release = Action::Release { lock, session: session.clone(), token };
-                if matches!(self.act(release, true).await, Outcome::Unknown { .. }) {
+                if !matches!(self.act(release, true).await, Outcome::Ok { .. }) {
                     break;
                 }
             }
             // Whatever it may still hold goes with it.
-            let _ = self.shared.nodes[self.node].delete(&format!("/v1/sessions/{session}")).send().await;
+            self.close_session(&session).await;
         }
     }
 
@@ -99,6 +99,18 @@ impl Actor {
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
                 None
             }
+        }
+    }
+
+    /// Until it is gone: a lock that it holds would stop the others for the rest of the load.
+    async fn close_session(&mut self, session: &str) {
+        loop {
+            let reply = self.shared.nodes[self.node].delete(&format!("/v1/sessions/{session}")).send().await;
+            if self.stopped() || reply.is_ok_and(|reply| reply.status < 500) {
+                return;
+            }
+            self.move_on();
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }
 

@@ -113,6 +113,8 @@ async fn sample(shared: Arc<Shared>, node: usize) -> Vec<Sample> {
         let Ok(reply) = call.send().await else { continue };
         let json = reply.json();
         let (Some(term), leader) = (json["term"].as_u64(), json["leader"].as_str()) else { continue };
+        // A member that replaces another at its address begins with terms of its own.
+        let node = reply.member("member_id").parse().expect("the id of a member");
         samples.push(Sample { node, term, leader: leader.map(str::to_owned) });
     }
     samples

@@ -36,6 +36,8 @@ struct Shared {
     calls: Arc<AtomicU64>,
     sent: AtomicU64,
     settled: AtomicU64,
+    /// Sends and acknowledgements without an answer. Senders do not wait for those messages: they may not be there.
+    in_doubt: AtomicU64,
     sending: AtomicBool,
     working: AtomicBool,
 }
@@ -62,6 +64,7 @@ impl QueueLoad {
             calls: Arc::default(),
             sent: AtomicU64::new(0),
             settled: AtomicU64::new(0),
+            in_doubt: AtomicU64::new(0),
             sending: AtomicBool::new(true),
             working: AtomicBool::new(true),
         });
@@ -93,7 +96,7 @@ impl QueueLoad {
             history.extend(sender.await.expect("a sender that does not panic"));
         }
         let node = &self.shared.nodes[0];
-        crate::wait::until("the queue is empty", Duration::from_mins(1), || async {
+        crate::wait::until("the queue is empty", Duration::from_mins(3), || async {
             let state = node.get(&format!("/v1/queues/{QUEUE}")).send().await.map_err(|e| e.to_string())?;
             let length = state.json()["length"].as_u64();
             if length == Some(0) { Ok(()) } else { Err(format!("{state:?}")) }
@@ -149,7 +152,7 @@ impl Client {
                 .sent
                 .load(Ordering::Relaxed)
                 .saturating_sub(self.shared.settled.load(Ordering::Relaxed));
-            if ahead > AHEAD {
+            if ahead > AHEAD + self.shared.in_doubt.load(Ordering::Relaxed) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 continue;
             }
@@ -162,6 +165,7 @@ impl Client {
                 assert_eq!(reply.status, 201, "{reply:?}");
                 reply.member("id")
             });
+            self.shared.in_doubt.fetch_add(id.is_none().into(), Ordering::Relaxed);
             self.history.sends.push(Sent { value, id, call, ret: self.now() });
             tokio::time::sleep(Duration::from_millis(self.random.random_range(0..20))).await;
         }
@@ -205,8 +209,9 @@ impl Client {
             409 if reply.code() == "receipt_stale" => false,
             _ => panic!("{reply:?}"),
         });
-        if verb == Verb::Ack && good == Some(true) {
-            self.shared.settled.fetch_add(1, Ordering::Relaxed);
+        if verb == Verb::Ack {
+            self.shared.in_doubt.fetch_add(good.is_none().into(), Ordering::Relaxed);
+            self.shared.settled.fetch_add((good == Some(true)).into(), Ordering::Relaxed);
         }
         let (id, receipt) = (delivery.id.clone(), delivery.receipt.clone());
         self.history.settled.push(Settled { id, receipt, verb, good, call, ret: self.now() });
