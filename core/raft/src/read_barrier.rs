@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use coracle_store::Flaw;
 use tokio::sync::oneshot;
 
 use crate::gather::{ALL, Gather};
@@ -43,8 +44,11 @@ impl<E: Clone + Send + 'static> ReadBarrier<E> {
     /// Run rounds, one after the other, for ever: `ask` finds out the index for everybody who waited when it began.
     pub async fn serve<F: Future<Output = Round<E>>>(&self, ask: impl Fn() -> F) {
         loop {
-            let batch = self.waiting.next(ALL).await;
+            let mut batch = self.waiting.next(ALL).await;
             let round = ask().await;
+            if Flaw::ReadByOldRound.is_on() {
+                batch.extend(self.waiting.take());
+            }
             for read in batch {
                 read(round.clone());
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::apply::Entry;
 use crate::command::{Expiry, OnExpire};
+use crate::flaw::Flaw;
 use crate::ids::{Family, Key, SessionId};
 use crate::level::Level;
 use crate::limits::{EXPIRE_KEYS, EXPIRE_SLICE, FORMER_SLICE};
@@ -23,7 +24,9 @@ impl Entry<'_> {
             let state = &*self.txn.state;
             let Some(session) = state.sessions.get(expiry.session) else { continue };
             // A renewal got in first, or the list names it twice.
-            if session.generation != expiry.generation || dying.iter().any(|other| other.id == session.id) {
+            let is_renewed =
+                session.generation != expiry.generation && !Flaw::ExpiryWithoutGeneration.is_on();
+            if is_renewed || dying.iter().any(|other| other.id == session.id) {
                 continue;
             }
             keys += state.sessions.attached(session.id).len();

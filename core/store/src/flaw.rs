@@ -37,6 +37,16 @@ flaws! {
     LevelRaisedEarly,
 
     // Keys, watches and sessions.
+    /// A read is let through by a round that began before it came.
+    ReadByOldRound,
+    /// A snapshot leaves out what is remembered of requests, such as their idempotency keys.
+    SnapshotWithoutReplies,
+    /// A watch goes on behind compacted history, and tells no gap.
+    SilentGap,
+    /// An expiry ends a session that the log has renewed since.
+    ExpiryWithoutGeneration,
+    /// A leader acknowledges renewals without proof that it still leads.
+    RenewalWithoutRound,
 
     // Locks, elections and barriers.
 

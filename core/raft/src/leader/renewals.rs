@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{Millis, SessionId};
+use coracle_store::{Flaw, Millis, SessionId};
 use tokio::time::Instant;
 
 use super::deadlines::Renewal;
@@ -41,7 +41,7 @@ impl Gather<Waiting> {
 pub async fn run(node: Arc<Inner>) {
     loop {
         let batch = node.renewals.next(ALL).await;
-        if confirm(&node).await {
+        if Flaw::RenewalWithoutRound.is_on() || confirm(&node).await {
             settle(&node, batch);
         } else {
             for renewal in batch {
@@ -73,7 +73,7 @@ fn settle(node: &Arc<Inner>, batch: Vec<Waiting>) {
                 (Some(_), None) => Answer::Failed(Failure::NotLeader),
                 (Some(session), Some(table)) => {
                     // Applied a moment ago and not in the table yet.
-                    table.arm(session, renewal.arrival);
+                    table.arm(session, Instant::now());
                     match table.renew(renewal.session, renewal.arrival) {
                         Renewal::Renewed(ttl) => {
                             Answer::Renewed(Millis(u64::try_from(ttl.as_millis()).unwrap_or(0)))

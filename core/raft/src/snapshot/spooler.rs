@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use bytes::BufMut;
+use coracle_store::Flaw;
 use coracle_store::checkpoint::Table;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -61,6 +62,9 @@ impl Spooler {
     }
 
     fn row(&mut self, table: Table, key: &[u8], value: &[u8]) -> io::Result<()> {
+        if Flaw::SnapshotWithoutReplies.is_on() && table == Table::Replies {
+            return Ok(());
+        }
         let length = ROW_HEAD + key.len() + value.len();
         if length > CHUNK_BYTES_MAX - CHUNK_BYTES {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "row too long for a snapshot"));

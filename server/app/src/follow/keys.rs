@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coracle_store::{
-    Change, HistoryError, Key, Order, Page, Range, Record, Revision, Selection, Store, View,
+    Change, Flaw, HistoryError, Key, Order, Page, Range, Record, Revision, Selection, Store, View,
 };
 
 use super::{Frame, Next, Source, Stage, Stream};
@@ -149,6 +149,7 @@ impl Keys {
             Some((_, oldest)) => oldest,
             None => begin.after.unwrap_or(now),
         };
+        let gap = gap.filter(|_| !Flaw::SilentGap.is_on());
         let shows = gap.is_some() || (begin.after.is_none() && begin.snapshot);
         let at = match &scope.snapshot {
             Snapshot::Records if shows => At::Records(now, None),
