@@ -189,6 +189,12 @@ pub enum Condition {
 }
 
 impl Operation {
+    /// # Errors
+    /// If the bytes are not an operation of this version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
+        minicbor::decode(bytes)
+    }
+
     /// As an operation of the store.
     #[must_use]
     pub fn encode(&self) -> coracle_store::Operation {
@@ -213,6 +219,12 @@ impl Refusal {
 }
 
 impl Condition {
+    /// # Errors
+    /// If the bytes are not a condition of this version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
+        minicbor::decode(bytes)
+    }
+
     /// As a condition of the store.
     #[must_use]
     pub fn encode(&self) -> StoreCondition {

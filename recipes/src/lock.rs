@@ -25,8 +25,8 @@ use std::sync::Arc;
 
 use coracle_store::command::Attach;
 use coracle_store::{
-    Cause, Event, Family, Key, Principal, Record, Refusal as StoreRefusal, Revision, Selection, SessionId,
-    Stake, Timestamp, Txn, View,
+    Cause, Event, Family, Flaw, Key, Principal, Record, Refusal as StoreRefusal, Revision, Selection,
+    SessionId, Stake, Timestamp, Txn, View,
 };
 
 use crate::line::{Claimed, Counts, Line, Part, Terms};
@@ -169,7 +169,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
 /// Whether the token is a current hold of the lock.
 pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), StoreRefusal> {
     let lock = Lock::new(name);
-    if lock.hold_of(view, token).is_some() {
+    if lock.hold_of(view, token).is_some() || (Flaw::GuardTakesOldToken.is_on() && !lock.is_idle(view)) {
         return Ok(());
     }
     Err(Refusal::FenceStale(lock.holds(view).next_back().map(|(_, hold)| hold.token)).into())

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, Family, Key, Level, Principal, Record, Refusal as StoreRefusal, Revision,
-    Selection, SessionId, Stake, Txn, View,
+    Cause, ContentType, Event, Family, Flaw, Key, Level, Principal, Record, Refusal as StoreRefusal,
+    Revision, Selection, SessionId, Stake, Txn, View,
 };
 
 use crate::line::{self, Claimed, Counts, Line, Part, Terms, Waiter, decoded};
@@ -282,6 +282,7 @@ fn in_range(what: &str, number: u64) -> Result<(), StoreRefusal> {
 }
 
 fn fits(counts: Counts, permits: u64, limit: Limit) -> bool {
+    let permits = if Flaw::PermitsBeyondLimit.is_on() { 1 } else { permits };
     counts.used.saturating_add(permits) <= limit.limit
 }
 

@@ -49,6 +49,22 @@ flaws! {
     RenewalWithoutRound,
 
     // Locks, elections and barriers.
+    /// A grant does not wake who waits for it.
+    GrantWithoutWaking,
+    /// A release or a hang-up gives back what other requests of the session still want.
+    ReleaseForOthers,
+    /// What a caller asked for stays when it hangs up.
+    GhostInLine,
+    /// The grants of one entry have the same token.
+    TokenGivenTwice,
+    /// `If-Held` takes any token while somebody holds the lock.
+    GuardTakesOldToken,
+    /// A reader joins those who hold a lock, though a writer waits.
+    ReaderJumpsLine,
+    /// A semaphore grants as long as any permit is free, however many are asked for.
+    PermitsBeyondLimit,
+    /// A double barrier goes on counting who has left its line.
+    BarrierCountsWithdrawn,
 
     // Queues and topics.
 }

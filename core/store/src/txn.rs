@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::command::{Attach, OpenSession, Principal};
+use crate::flaw::Flaw;
 use crate::ids::{Family, Key, Revision, SessionId, Timestamp, Value};
 use crate::level::Level;
 use crate::limits::{HOLDS, reserve_bytes};
@@ -214,7 +215,7 @@ impl<'a> Txn<'a> {
     /// entry, unless one before it gave out more tokens than it took revisions.
     pub fn token(&mut self) -> Revision {
         let revision = self.revision();
-        if self.state.level < Level::TWO {
+        if self.state.level < Level::TWO || Flaw::TokenGivenTwice.is_on() {
             return revision;
         }
         self.state.token = self.state.token.next().max(revision);

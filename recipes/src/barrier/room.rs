@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use coracle_store::limits::KEY_OVERHEAD;
 use coracle_store::{
-    Cause, ContentType, Key, Level, Millis, Record, Refusal as StoreRefusal, SessionId, Timestamp, Txn,
+    Cause, ContentType, Flaw, Key, Level, Millis, Record, Refusal as StoreRefusal, SessionId, Timestamp, Txn,
     Value, View,
 };
 use minicbor::{Decode, Encode};
@@ -237,7 +237,7 @@ impl Room {
         if state.is_entering(entrant) {
             state.inside -= 1;
             self.finish(txn, config, &mut state);
-        } else {
+        } else if !Flaw::BarrierCountsWithdrawn.is_on() {
             state.waiting -= 1;
         }
         if config.kind == Kind::Cyclic {

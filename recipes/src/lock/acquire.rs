@@ -2,7 +2,7 @@
 
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
-use coracle_store::{Cause, Key, Level, Refusal as StoreRefusal, SessionId, Txn, View};
+use coracle_store::{Cause, Flaw, Key, Level, Refusal as StoreRefusal, SessionId, Txn, View};
 
 use super::advance::{self, ARRIVES, CONVERTS};
 use super::{Acquire, AcquireMany, Hold, Lock, Mode, Outcome, Refusal, TOGETHER, WAITERS, config, cycle};
@@ -47,7 +47,7 @@ pub(super) fn acquire(txn: &mut Txn<'_>, wanted: Acquire) -> Result<Outcome, Sto
     } else {
         (lock.counts(view), config::closed(&lock, view), advance::mode(&lock, view))
     };
-    let free = counts.waiting == 0 && mode.joins(held) && closed.is_none();
+    let free = (counts.waiting == 0 || Flaw::ReaderJumpsLine.is_on()) && mode.joins(held) && closed.is_none();
     if !free && !wait {
         return Err(match closed {
             Some(until) if held.is_none() => Refusal::Closed(until, counts.waiting),

@@ -4,6 +4,7 @@
 
 use super::{Asker, ClaimId, Claiming, Stake, Step};
 use crate::command::{Action, Idempotency, Operation, Principal};
+use crate::flaw::Flaw;
 use crate::ids::Family;
 use crate::limits::CLAIMS;
 use crate::program::Program;
@@ -40,6 +41,7 @@ pub(crate) fn take_step(
         Step::Withdraw => {
             all(&|askers| askers.last() == Some(&asker) && askers.iter().all(|it| it.claim == asker.claim))
         }
+        _ if Flaw::ReleaseForOthers.is_on() => all(&|askers| askers.iter().any(goes)),
         Step::Abandon | Step::Release => all(&|askers| !askers.is_empty() && askers.iter().all(goes)),
     };
     // The askers stay as long as the stake does: a withdrawal that comes after the grant leaves both.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coracle_recipes::{self as recipes, Turn};
-use coracle_store::{Asker, Operation, Outcome, Refusal, Revision, SessionId, Stake, Step};
+use coracle_store::{Asker, Flaw, Operation, Outcome, Refusal, Revision, SessionId, Stake, Step};
 
 use super::{Claim, Patience, TurnOf};
 use crate::hand_out::{GiveBack, HandedOut};
@@ -44,7 +44,7 @@ impl Request {
         let asker = asker.map(|asker| Asker { request: asker.request.filter(|_| !patience.keep), ..asker });
         let by = |undo| Withdrawal::new(app, caller.unconditional(), undo);
         let withdrawal = match asker {
-            _ if C::IS_HANDED || patience.keep => by(None),
+            _ if C::IS_HANDED || patience.keep || Flaw::GhostInLine.is_on() => by(None),
             // With a key the retry finds the session again, or it runs out.
             _ if is_private => by(is_alone.then_some(Undo::Close(session))),
             Some(asker) => app.abandonment(&caller, asker, stakes),

@@ -2,7 +2,7 @@
 
 use coracle_api::{Effect, Span};
 use coracle_recipes::Turn;
-use coracle_store::Revision;
+use coracle_store::{Flaw, Revision};
 use tokio::time::Instant;
 
 use super::request::Request;
@@ -38,7 +38,9 @@ impl<C: Claim> Waiting<C> {
     /// It has none, and the claim is not in the line any more; or it does not learn of the claim in time.
     pub async fn begin(mut self, revision: Revision) -> Result<Soon<Done<Claimed<C>>>, Fault> {
         self.app.catch_up(revision).await?;
-        self.following.follow(&self.app);
+        if !Flaw::GrantWithoutWaking.is_on() {
+            self.following.follow(&self.app);
+        }
         // Only now: what is granted at once needs no place.
         match self.app.park() {
             Ok(place) => self.place = Some(place),
