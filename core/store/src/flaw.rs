@@ -67,6 +67,22 @@ flaws! {
     BarrierCountsWithdrawn,
 
     // Queues and topics.
+    /// The receipt of an earlier delivery settles the current one.
+    OldReceiptSettles,
+    /// What was assigned to a receiver that gives up is never delivered.
+    LeaverLosesMessage,
+    /// What is handed to a caller that has gone is not given back.
+    GoneCallerKeepsMessage,
+    /// A message is given back for a caller that has gone, although its retry got it.
+    GivenBackDespiteRetry,
+    /// A message that comes back lets the next of its group go first.
+    GroupOvertakes,
+    /// An item that has withdrawn still counts for the size of its generation.
+    WithdrawnItemCounts,
+    /// Only the first loss of a topic is news to those who follow it.
+    TrimWithoutGap,
+    /// Log time follows the leader's wall clock alone.
+    LeaderClockAlone,
 }
 
 impl Flaw {

@@ -1,7 +1,7 @@
 //! What decides on a generation: conditions, control programs, a new configuration.
 
 use coracle_store::limits::NAME_BYTES;
-use coracle_store::{Cause, Refusal as StoreRefusal, Revision, Txn, Value};
+use coracle_store::{Cause, Flaw, Refusal as StoreRefusal, Revision, Txn, Value};
 
 use super::barrier::{Act, Authority, Barrier, Control, FINALIZER_BYTES, Generation, Stage};
 use super::desk::Desk;
@@ -82,7 +82,8 @@ impl Desk<'_, '_> {
         let barrier = self.barrier();
         let view = self.txn.view();
         let mut conditions = Vec::new();
-        conditions.extend(barrier.size.map(|size| generation.live >= size));
+        let items = if Flaw::WithdrawnItemCounts.is_on() { generation.arrivals } else { generation.live };
+        conditions.extend(barrier.size.map(|size| items >= size));
         if self.head.declared > 0 {
             conditions.push(generation.missing == 0);
         }

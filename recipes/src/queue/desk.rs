@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coracle_store::{
-    Cause, ContentType, Key, Level, Millis, Record, Refusal as StoreRefusal, Timestamp, Txn, Value,
+    Cause, ContentType, Flaw, Key, Level, Millis, Record, Refusal as StoreRefusal, Timestamp, Txn, Value,
 };
 
 use super::barrier::{End, Sweep};
@@ -212,6 +212,11 @@ impl<'t, 'a> Desk<'t, 'a> {
     /// Back at its old place, first of its group.
     pub fn stand_again(&mut self, id: MessageId, body: &Body<'_>, tally: &Tally) {
         let Some(group) = body.group else { return self.make_ready(id, body, tally) };
+        if Flaw::GroupOvertakes.is_on() && self.txn.view().front(self.keys.blocked_of(group)).next().is_some()
+        {
+            self.next_of(group);
+            return self.block(group, Self::place(id, body), tally);
+        }
         self.block(group, Self::place(id, body), tally);
         self.next_of(group);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coracle_store::command::Attach;
 use coracle_store::limits::KEY_OVERHEAD;
-use coracle_store::{Cause, ContentType, Refusal as StoreRefusal, SessionId, Txn};
+use coracle_store::{Cause, ContentType, Flaw, Refusal as StoreRefusal, SessionId, Txn};
 
 use super::barrier::HandOut;
 use super::delivery::Failure;
@@ -133,7 +133,9 @@ pub(super) fn leave(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Outcome {
     let key = desk.keys.parcel(ticket);
     if let Some(parcel) = desk.txn.get(&key).map(|record| decoded::<Parcel>(&record.value)) {
         desk.delete(&key);
-        give_back(&mut desk, ticket, &parcel);
+        if !Flaw::LeaverLosesMessage.is_on() {
+            give_back(&mut desk, ticket, &parcel);
+        }
     } else if desk.delete(&desk.keys.waiter(ticket)) {
         desk.head.waiting -= 1;
     }

@@ -1,7 +1,7 @@
 //! Settling: what becomes of a delivery, by its receipt or by the end of its session.
 
 use coracle_store::limits::NAME_BYTES;
-use coracle_store::{Cause, Millis, Refusal as StoreRefusal, Txn};
+use coracle_store::{Cause, Flaw, Millis, Refusal as StoreRefusal, Txn};
 
 use super::barrier::End;
 use super::delivery::Failure;
@@ -86,8 +86,8 @@ pub(super) fn acknowledge(desk: &mut Desk<'_, '_>, receipts: &[Receipt]) -> Vec<
 /// The delivery a receipt is of, if it is not settled. One of this very entry cannot be known to anybody.
 fn current(desk: &Desk<'_, '_>, receipt: Receipt) -> Option<Flight> {
     let known = receipt.delivery < desk.txn.revision();
-    desk.flight(receipt.id)
-        .filter(|flight| known && flight.delivery == receipt.delivery && flight.ticket.is_none())
+    let is_its = |flight: &Flight| flight.delivery == receipt.delivery || Flaw::OldReceiptSettles.is_on();
+    desk.flight(receipt.id).filter(|flight| known && is_its(flight) && flight.ticket.is_none())
 }
 
 fn counter<'t, 'a>(txn: &'t mut Txn<'a>, wanted: &Receipts) -> Result<Desk<'t, 'a>, StoreRefusal> {

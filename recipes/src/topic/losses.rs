@@ -10,7 +10,7 @@
 //! went last. Of the rest it is only known how far their seqs went: a topic that nobody remembers begins behind all of
 //! them, and who has read of a former life is told that something may be missing.
 
-use coracle_store::{Cause, Revision, Txn, View};
+use coracle_store::{Cause, Flaw, Revision, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::log::{
@@ -72,7 +72,9 @@ pub(super) fn number(txn: &mut Txn<'_>, log: &mut Log) {
         return;
     }
     let mut losses = losses(txn.view());
-    losses.count += 1;
+    if !Flaw::TrimWithoutGap.is_on() || losses.count == UNNUMBERED {
+        losses.count += 1;
+    }
     losses.newest = losses.newest.max(log.floor_place());
     log.lost = Some(losses.count);
     put(txn, whole(LOSSES, &[]), &losses);

@@ -7,7 +7,7 @@
 use coracle_raft::node::Circumstance;
 use coracle_raft::world;
 use coracle_recipes as recipes;
-use coracle_store::{Action, Outcome};
+use coracle_store::{Action, Flaw, Outcome};
 
 use crate::withdrawal::{Undo, Withdrawal};
 use crate::{App, Caller, Done, Fault};
@@ -42,7 +42,8 @@ impl App {
             let back = caller.taking_back();
             let done = app.write(caller, operation).await?.any_recipe()?;
             // Whether the first request was answered only that one knows.
-            let undo = if done.replayed { None } else { give_back(&done.outcome) };
+            let stays = done.replayed || Flaw::GoneCallerKeepsMessage.is_on();
+            let undo = if stays { None } else { give_back(&done.outcome) };
             Ok::<_, Fault>(HandedOut {
                 done,
                 withdrawal: Withdrawal::new(&app, back, undo),
@@ -50,7 +51,7 @@ impl App {
             })
         });
         let mut handed = task.await.map_err(|_| Fault::from(Circumstance::ShuttingDown).after_entry())??;
-        if handed.done.replayed {
+        if handed.done.replayed && !Flaw::GivenBackDespiteRetry.is_on() {
             Box::pin(self.take_over(&mut handed)).await.map_err(Fault::after_entry)?;
         }
         Ok(handed)

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coracle_store::Flaw;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
@@ -63,6 +64,7 @@ async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Op
     let deadline = Instant::now() + TICK;
     let mut answers: FuturesUnordered<_> = membership
         .voter_ids()
+        .filter(|voter| *voter == node.id || !Flaw::LeaderClockAlone.is_on())
         .map(|voter| async move { (voter, ask(node, voter, deadline).await) })
         .collect();
     let majority = answers.len() / 2 + 1;
