@@ -169,7 +169,7 @@ impl Inner {
         .map_err(|error| StartError::Refused(error.to_string()))?;
         *node.server.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
         node.check_that_nobody_misses_it(&identity, &options).await?;
-        node.post_first_notices(&options.start, &options.member, options.is_advertised).await?;
+        node.post_first_notices(&identity, &options).await?;
         node.spawn_tasks(identity.votes);
         if identity.founder && !node.raft.is_initialized().await.unwrap_or(true) {
             node.found(identity.members).await?;

@@ -98,6 +98,7 @@ pub fn forget(data: &Path) {
 
 /// Where an operator says that the members of a cluster with data are now: all that `--initial-cluster` can mean there.
 pub fn moved(
+    identity: &Identity,
     start: &Start,
     own: &Member,
     membership: &Membership,
@@ -107,12 +108,13 @@ pub fn moved(
     if members.len() <= 1 || known.is_empty() {
         return Ok(Vec::new());
     }
+    let was_member = |name: &str| identity.members.iter().any(|(_, member)| member.name == name);
     let mut moved = Vec::new();
     for listed in members {
         match known.iter().find(|(_, member)| member.name == listed.name) {
             Some((id, member)) if member.peer != listed.peer => moved.push((*id, listed.peer.clone())),
             Some(_) => {}
-            None if known.len() == 1 => {
+            None if known.len() == 1 && !was_member(&listed.name) => {
                 return Err(StartError::Refused(format!(
                     "this node is a cluster of one with data: start it without --initial-cluster, and each new member with --join {}",
                     own.client

@@ -13,8 +13,9 @@ use tokio::time::Instant;
 
 use super::is_loopback;
 use super::notice::Notice;
+use crate::identity::Identity;
 use crate::inner::Inner;
-use crate::node::{MemberError, Start, StartError};
+use crate::node::{MemberError, Options, StartError};
 use crate::opening;
 use crate::types::{Member, NodeId};
 
@@ -63,15 +64,11 @@ impl Board {
 
 impl Inner {
     /// Where this node is, and where the operator says that others are.
-    pub async fn post_first_notices(
-        &self,
-        start: &Start,
-        own: &Member,
-        is_advertised: bool,
-    ) -> Result<(), StartError> {
+    pub async fn post_first_notices(&self, identity: &Identity, options: &Options) -> Result<(), StartError> {
+        let Options { start, member: own, is_advertised, .. } = options;
         let membership = self.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
         let membership = membership.map_err(|error| StartError::Data(error.to_string()))?;
-        for (id, address) in opening::moved(start, own, membership.membership())? {
+        for (id, address) in opening::moved(identity, start, own, membership.membership())? {
             tracing::info!(
                 member = id,
                 address,
@@ -80,7 +77,7 @@ impl Inner {
             self.peers.told(id, &address);
         }
         let known = membership.membership().get_node(&self.id).cloned().unwrap_or_default();
-        self.say_where(&known, own, is_advertised);
+        self.say_where(&known, own, *is_advertised);
         Ok(())
     }
 

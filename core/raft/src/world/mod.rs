@@ -4,7 +4,7 @@
 //! Only the feature `simulation` can do that; without it the choice is made at compile time. Monotonic time needs nothing
 //! here: it is `tokio::time::Instant`, whose clock a simulation moves by itself.
 //!
-//! `tests/tests/tidy.rs` keeps this crate and `server/app` from going around it (ADR 0021).
+//! `tests/tests/tidy` keeps this crate and `server/app` from going around it (ADR 0021).
 
 pub(crate) mod priority;
 mod runtime;
