@@ -53,8 +53,8 @@ impl Cluster {
             members.len() == machines.len()
                 && members.iter().all(|it| it.voter && it.change.is_none() && is_there(&it.member.peer))
         };
-        let is_joint = self.world.ledger.borrow().membership.get_joint_config().len() > 1;
-        !is_joint && machines.iter().all(|machine| machine.look(knows) == Some(true))
+        let is_committed = self.world.ledger.borrow().membership.get_joint_config().len() == 1;
+        is_committed && machines.iter().all(|machine| machine.look(knows) == Some(true))
     }
 
     /// C2: all members reach the end of the ledger, and have the same rows there.

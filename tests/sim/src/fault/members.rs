@@ -22,7 +22,12 @@ impl Blow {
     pub(super) async fn operator(&self) -> Option<MutexGuard<'_, ()>> {
         let operator = self.cluster.operator.try_lock().ok()?;
         until(|| self.cluster.agrees_on_members()).await;
-        Some(operator)
+        self.may_mix_builds().then_some(operator)
+    }
+
+    /// A cluster that has never stored anything takes the newest level without waiting for older builds (ADR 0015).
+    pub(super) fn may_mix_builds(&self) -> bool {
+        self.cluster.plan.build == Level::NEWEST || self.cluster.world.ledger.borrow().revision().0 > 0
     }
 
     pub(super) fn id_of(&self, machine: &Machine) -> Option<NodeId> {

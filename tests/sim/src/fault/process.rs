@@ -66,7 +66,7 @@ pub async fn clock_jump(blow: &Blow) {
 /// One machine after the other gets the newest build.
 pub async fn upgrade(blow: &Blow) {
     for machine in blow.cluster.machines() {
-        if machine.host.build.replace(Level::NEWEST) < Level::NEWEST {
+        if blow.may_mix_builds() && machine.host.build.replace(Level::NEWEST) < Level::NEWEST {
             tell(format_args!("{} is restarted with the newest build", machine.host.name));
             machine.drain().await;
             machine.hold_down();

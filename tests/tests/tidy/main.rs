@@ -7,10 +7,17 @@
     reason = "names in this repository are lower case"
 )]
 
+mod simulated;
+mod tree;
+
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
+
+use tree::{
+    code_lines, dependencies, dependency_lines, dependency_name, has_word, manifests, none, read, root,
+    tracked,
+};
 
 /// Which of our crates a crate may depend on. What is not listed is forbidden. Tests may use whatever runs.
 const ARROWS: &[(&str, &[&str])] = &[
@@ -20,10 +27,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("recipes", &["coracle-store"]),
     ("server/host", &["coracle-api", "coracle-store", "coracle-raft"]),
     ("server/app", &["coracle-api", "coracle-store", "coracle-raft", "coracle-recipes", "coracle-host"]),
-    (
-        "server/http",
-        &["coracle-api", "coracle-store", "coracle-raft", "coracle-recipes", "coracle-host", "coracle-app"],
-    ),
+    ("server/http", BELOW_A_PROTOCOL),
     (
         "server/process",
         &[
@@ -42,7 +46,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     // The load generator is no client of ours: it costs the same on both sides of a comparison.
     ("bench", &["coracle-server"]),
     ("tests", &["coracle-api", "coracle-client", "coracle-store", "coracle-recipes", "coracle-server"]),
+    ("tests/sim", BELOW_A_PROTOCOL),
 ];
+
+const BELOW_A_PROTOCOL: &[&str] =
+    &["coracle-api", "coracle-store", "coracle-raft", "coracle-recipes", "coracle-host", "coracle-app"];
 
 /// Dependencies that one crate alone may name.
 const ONLY_IN: &[(&str, &str)] = &[
@@ -323,96 +331,6 @@ fn every_crate_takes_the_lints_and_versions_of_the_workspace() {
         }
     }
     none(&wrong);
-}
-
-/// Show what is wrong.
-fn none(wrong: &str) {
-    assert!(wrong.is_empty(), "\n{wrong}");
-}
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
-}
-
-fn read(path: &str) -> String {
-    std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
-}
-
-/// Tracked files that still exist, relative to the root, with `/` between the parts.
-fn tracked(wanted: impl Fn(&str) -> bool) -> Vec<String> {
-    let listed =
-        Command::new("git").arg("-C").arg(root()).args(["ls-files", "-z"]).output().expect("git runs");
-    assert!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));
-    let names = String::from_utf8(listed.stdout).expect("names are UTF-8");
-    let files: Vec<String> = names
-        .split('\0')
-        .filter(|path| !path.is_empty() && wanted(path) && root().join(path).is_file())
-        .map(str::to_owned)
-        .collect();
-    assert!(!files.is_empty(), "no file was judged");
-    files
-}
-
-/// Folders with a `Cargo.toml`; the root's is empty.
-fn manifests() -> Vec<String> {
-    tracked(|path| path.ends_with("Cargo.toml"))
-        .into_iter()
-        .map(|path| path.trim_end_matches("Cargo.toml").trim_end_matches('/').to_owned())
-        .collect()
-}
-
-/// Names of a crate's dependencies, with the section each is in.
-fn dependencies(folder: &str) -> Vec<(String, String)> {
-    let manifest = read(&format!("{folder}/Cargo.toml"));
-    let mut section = String::new();
-    let mut found = Vec::new();
-    for line in manifest.lines() {
-        if let Some(name) = line.strip_prefix('[') {
-            name.trim_end_matches(']').clone_into(&mut section);
-        } else if let Some(name) = dependency_name(line)
-            && section.ends_with("dependencies")
-        {
-            found.push((name, section.clone()));
-        }
-    }
-    found
-}
-
-fn dependency_lines(manifest: &str) -> Vec<(String, &str)> {
-    let mut inside = false;
-    let mut found = Vec::new();
-    for line in manifest.lines() {
-        if line.starts_with('[') {
-            inside = line.ends_with("dependencies]");
-        } else if inside && let Some(name) = dependency_name(line) {
-            found.push((name, line));
-        }
-    }
-    found
-}
-
-/// `serde` of `serde.workspace = true` and of `serde = { … }`.
-fn dependency_name(line: &str) -> Option<String> {
-    let (name, _) = line.split_once('=')?;
-    let name = name.trim().trim_end_matches(".workspace");
-    (!name.is_empty() && !name.starts_with('#')).then(|| name.to_owned())
-}
-
-/// Lines with their numbers from 1, without comments.
-fn code_lines(path: &str) -> Vec<(usize, String)> {
-    let uncommented =
-        |(number, line): (usize, &str)| (number + 1, line.split("//").next().unwrap().to_owned());
-    read(path).lines().enumerate().map(uncommented).collect()
-}
-
-/// Whether `line` has `word` with no letter, digit or `_` directly before it or, if it ends in one, after it.
-fn has_word(line: &str, word: &str) -> bool {
-    let joins = |c: char| c.is_alphanumeric() || c == '_';
-    line.match_indices(word).any(|(at, _)| {
-        let after = &line[at + word.len()..];
-        let open_end = word.ends_with(joins) && after.starts_with(joins);
-        !line[..at].ends_with(joins) && !open_end
-    })
 }
 
 /// `lock_held` of the row `LockHeld "lock_held" 409 …`.

@@ -1,0 +1,56 @@
+//! What the simulation runs asks `coracle_raft::world` for all that could differ between two runs (ADR 0021).
+
+use std::fmt::Write as _;
+
+use crate::tree::{code_lines, has_word, none, tracked};
+
+const SIMULATED: &[&str] = &["core/raft/src", "server/app/src", "tests/sim/src"];
+
+/// The world itself; name look-ups and TLS, which no life has; and what runs lives from outside.
+const NATIVE: &[&str] = &[
+    "core/raft/src/world/",
+    "core/raft/src/files/",
+    "core/raft/src/network/address.rs",
+    "core/raft/src/network/stream.rs",
+    "core/raft/src/network/tls.rs",
+    "tests/sim/src/main.rs",
+    "tests/sim/src/search.rs",
+];
+
+const AROUND_THE_WORLD: &[&str] = &[
+    "tokio::spawn",
+    "task::spawn",
+    "task::spawn_blocking",
+    "JoinSet",
+    "tokio::net",
+    "tokio::fs",
+    "std::fs",
+    "thread::spawn",
+    "thread::sleep",
+    "thread::Builder",
+    "SystemTime",
+    "rand::random",
+    "rand::rng",
+];
+
+#[test]
+fn nothing_goes_around_the_world() {
+    let is_in = |folders: &[&str], path: &str| folders.iter().any(|folder| path.starts_with(folder));
+    let mut wrong = String::new();
+    for path in tracked(|path| is_in(SIMULATED, path) && !is_in(NATIVE, path)) {
+        let lines = code_lines(&path).into_iter().filter(|(_, line)| !line.trim().is_empty());
+        let mut lines = lines.take_while(|(_, line)| line != "mod tests {").peekable();
+        while let Some((number, line)) = lines.next() {
+            for word in AROUND_THE_WORLD.iter().filter(|word| has_word(&line, word)) {
+                writeln!(wrong, "{path}:{number} names {word}").unwrap();
+            }
+            if line.contains("std::time::") && has_word(&line, "Instant") {
+                writeln!(wrong, "{path}:{number} takes another Instant than tokio's").unwrap();
+            }
+            if line.contains("select!") && lines.peek().is_none_or(|(_, next)| next.trim() != "biased;") {
+                writeln!(wrong, "{path}:{number} has a select! that is not biased").unwrap();
+            }
+        }
+    }
+    none(&wrong);
+}

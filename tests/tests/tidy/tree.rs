@@ -1,0 +1,94 @@
+//! The repository as the tests read it: tracked files, manifests, lines of code.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Show what is wrong.
+pub fn none(wrong: &str) {
+    assert!(wrong.is_empty(), "\n{wrong}");
+}
+
+pub fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+}
+
+pub fn read(path: &str) -> String {
+    std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+/// Tracked files that still exist, relative to the root, with `/` between the parts.
+pub fn tracked(wanted: impl Fn(&str) -> bool) -> Vec<String> {
+    let listed =
+        Command::new("git").arg("-C").arg(root()).args(["ls-files", "-z"]).output().expect("git runs");
+    assert!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));
+    let names = String::from_utf8(listed.stdout).expect("names are UTF-8");
+    let files: Vec<String> = names
+        .split('\0')
+        .filter(|path| !path.is_empty() && wanted(path) && root().join(path).is_file())
+        .map(str::to_owned)
+        .collect();
+    assert!(!files.is_empty(), "no file was judged");
+    files
+}
+
+/// Folders with a `Cargo.toml`; the root's is empty.
+pub fn manifests() -> Vec<String> {
+    tracked(|path| path.ends_with("Cargo.toml"))
+        .into_iter()
+        .map(|path| path.trim_end_matches("Cargo.toml").trim_end_matches('/').to_owned())
+        .collect()
+}
+
+/// Names of a crate's dependencies, with the section each is in.
+pub fn dependencies(folder: &str) -> Vec<(String, String)> {
+    let manifest = read(&format!("{folder}/Cargo.toml"));
+    let mut section = String::new();
+    let mut found = Vec::new();
+    for line in manifest.lines() {
+        if let Some(name) = line.strip_prefix('[') {
+            name.trim_end_matches(']').clone_into(&mut section);
+        } else if let Some(name) = dependency_name(line)
+            && section.ends_with("dependencies")
+        {
+            found.push((name, section.clone()));
+        }
+    }
+    found
+}
+
+pub fn dependency_lines(manifest: &str) -> Vec<(String, &str)> {
+    let mut inside = false;
+    let mut found = Vec::new();
+    for line in manifest.lines() {
+        if line.starts_with('[') {
+            inside = line.ends_with("dependencies]");
+        } else if inside && let Some(name) = dependency_name(line) {
+            found.push((name, line));
+        }
+    }
+    found
+}
+
+/// `serde` of `serde.workspace = true` and of `serde = { … }`.
+pub fn dependency_name(line: &str) -> Option<String> {
+    let (name, _) = line.split_once('=')?;
+    let name = name.trim().trim_end_matches(".workspace");
+    (!name.is_empty() && !name.starts_with('#')).then(|| name.to_owned())
+}
+
+/// Lines with their numbers from 1, without comments.
+pub fn code_lines(path: &str) -> Vec<(usize, String)> {
+    let uncommented =
+        |(number, line): (usize, &str)| (number + 1, line.split("//").next().unwrap().to_owned());
+    read(path).lines().enumerate().map(uncommented).collect()
+}
+
+/// Whether `line` has `word` with no letter, digit or `_` directly before it or, if it ends in one, after it.
+pub fn has_word(line: &str, word: &str) -> bool {
+    let joins = |c: char| c.is_alphanumeric() || c == '_';
+    line.match_indices(word).any(|(at, _)| {
+        let after = &line[at + word.len()..];
+        let open_end = word.ends_with(joins) && after.starts_with(joins);
+        !line[..at].ends_with(joins) && !open_end
+    })
+}
