@@ -2,6 +2,8 @@
 //!
 //! Each later application of an entry, by another node or after a restart, must be the same in all (C2).
 
+mod past;
+
 use std::sync::Arc;
 
 use coracle_raft::types::{self, EntryPayload, Membership};

@@ -3,6 +3,13 @@
 //! A load runs its callers while the scene goes on, finishes in the calm what they have left, and then compares all that
 //! they were told with a plain model and with the ledger. Loads share a cluster and no names.
 
+mod asking;
+mod counters;
+mod keys;
+mod services;
+mod sessions;
+mod watches;
+
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 
@@ -24,6 +31,11 @@ macro_rules! loads {
 
 pub const ALL: &[Load] = loads! {
     // Keys and sessions.
+    keys,
+    counters,
+    watches,
+    sessions,
+    services,
 
     // Claims and meetings.
 

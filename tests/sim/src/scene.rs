@@ -11,6 +11,7 @@ use crate::cluster::{Cluster, until};
 use crate::dice::Dice;
 use crate::ledger::Ledger;
 use crate::story::{self, Time};
+use crate::verdict::Violation;
 
 /// See the module.
 pub struct Scene {
@@ -38,6 +39,18 @@ impl Scene {
         let count =
             if self.cluster.plan.has_few_callers { *count.start() } else { self.dice.of(role).draw(count) };
         join_all((1..=count).map(|n| work(self.client(&format!("{role}{n}"))))).await
+    }
+
+    /// The same for callers that judge each answer as it comes. The life ends with the first violation.
+    pub async fn judges<T>(
+        &self,
+        role: &str,
+        count: RangeInclusive<u32>,
+        work: impl AsyncFn(Client) -> Result<T, Violation>,
+    ) -> Result<Vec<T>, Violation> {
+        let judge =
+            async |client| work(client).await.inspect_err(|violation| story::broken(violation.clone()));
+        self.callers(role, count, judge).await.into_iter().collect()
     }
 
     /// Whether callers shall begin something new: through all faults, and for a little of the calm.

@@ -1,0 +1,42 @@
+//! What the ledger says of keys, at any revision.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coracle_store::{Change, Key, Record, Revision, Selection};
+
+use super::{Entry, Ledger};
+use crate::story::Time;
+
+impl Ledger {
+    /// The newest revision that anybody can have been told of before a time.
+    pub fn revision_before(&self, time: Time) -> Revision {
+        let before = &self.entries[..self.entries.partition_point(|entry| entry.at < time)];
+        before.last().map_or(Revision(0), |entry| entry.revision)
+    }
+
+    /// No node has forgotten more than up to here.
+    pub fn compacted(&self) -> Revision {
+        self.entries.last().map_or(Revision(0), |entry| entry.compacted)
+    }
+
+    /// The changes after a revision that concern some keys.
+    pub fn touching<'a>(
+        &'a self,
+        keys: &Selection,
+        after: Revision,
+    ) -> impl Iterator<Item = (&'a Entry, &'a Change)> {
+        let later = &self.entries[self.entries.partition_point(|entry| entry.revision <= after)..];
+        let changes = later.iter().filter_map(|entry| Some((entry, entry.change.as_deref()?)));
+        changes.filter(|(_, change)| change.events.iter().any(|event| keys.concerns(event)))
+    }
+
+    /// Some keys as they were at a revision, in their order.
+    pub fn records(&self, keys: &Selection, at: Revision) -> Vec<(Key, Arc<Record>)> {
+        let changes = self.changes().map(|(_, change)| change).take_while(|change| change.revision <= at);
+        let events = changes.flat_map(|change| &change.events).filter(|event| keys.contains(&event.key));
+        let mut last = BTreeMap::new();
+        last.extend(events.map(|event| (&event.key, &event.record)));
+        last.into_iter().filter_map(|(key, record)| Some((key.clone(), record.clone()?))).collect()
+    }
+}

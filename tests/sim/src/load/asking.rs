@@ -1,0 +1,157 @@
+//! What holds of reads and writes of any family: how fresh an answer is, how soon it comes, and how often it takes effect.
+
+use std::cell::Cell;
+use std::fmt::{Debug, Display};
+use std::time::Duration;
+
+use coracle_app::read::Freshness;
+use coracle_app::refusal::refused;
+use coracle_app::{App, Caller, Done, Fault};
+use coracle_store::{Principal, Revision, Selection};
+use tokio::time::{sleep, sleep_until};
+
+use crate::client::{Call, Client, Told};
+use crate::dice::Dice;
+use crate::ledger::{Entry, Ledger};
+use crate::scene::Scene;
+use crate::story;
+use crate::verdict::{Violation, ensure};
+
+/// A request timeout that faults outlast.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Some callers hang up in the middle of the fastest call, and others outwait an election.
+pub fn patience(dice: &Dice) -> Duration {
+    dice.millis(1..=dice.pick(&[10, 300, 1000, 2500, 2500]))
+}
+
+/// C12: whatever becomes of its cluster, a node that runs answers by the deadline.
+async fn in_time<T>(subject: &str, caller: Caller, request: impl AsyncFnOnce(Caller) -> T) -> T {
+    let deadline = caller.received + TIMEOUT;
+    let alarm = async {
+        sleep_until(deadline).await;
+        // In steps, so that a pause of the process uses up only one of them.
+        for _ in 0..10 {
+            sleep(Duration::from_millis(10)).await;
+        }
+        story::broken(Violation::new("C12", subject, format!("a node has no answer after {TIMEOUT:?}")));
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        answer = request(caller.until(deadline)) => answer,
+        never = alarm => never,
+    }
+}
+
+/// A caller that reads about one subject, with any consistency.
+pub struct Reader<'a> {
+    pub scene: &'a Scene,
+    pub client: Client,
+    subject: &'static str,
+    /// The newest revision that it was told.
+    pub seen: Cell<Revision>,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(scene: &'a Scene, client: Client, subject: &'static str) -> Self {
+        Self { scene, client, subject, seen: Cell::default() }
+    }
+
+    /// What `look` finds at some node, and at which revision; that must be as new as was asked for (C3, C7, C11).
+    pub async fn read<T: Debug + 'static>(
+        &self,
+        what: impl Display,
+        look: impl AsyncFnOnce(App) -> (T, Revision) + 'static,
+    ) -> Result<Option<(T, Revision)>, Violation> {
+        let Self { scene, client, subject, seen } = self;
+        let (subject, age) = (*subject, client.dice.millis(0..=1000));
+        let newest_before = |age| scene.ledger().revision_before(story::now().saturating_sub(age));
+        let stale = Freshness { stale: true, ..Freshness::default() };
+        let (rule, how, least, freshness) = match client.dice.draw(0..7) {
+            0 => ("C7", "reads: stale", Revision(0), stale),
+            1 => (
+                "C7",
+                "reads: max_stale",
+                newest_before(age),
+                Freshness { max_stale: Some(age.into()), ..stale },
+            ),
+            2 => (
+                "C11",
+                "reads: min_revision",
+                seen.get(),
+                Freshness { min_revision: Some(seen.get()), ..stale },
+            ),
+            _ => ("C3", "reads: linearizable", newest_before(Duration::ZERO), Freshness::default()),
+        };
+        let request = async move |app: App, caller| {
+            in_time(subject, caller, async |caller| app.settle(&caller, &Selection::All, freshness).await)
+                .await?;
+            Ok(look(app).await)
+        };
+        let call = client.call(subject, format!("{what} ({how})"), patience(&client.dice), request).await;
+        let Told::Yes((found, revision)) = call.told else { return Ok(None) };
+        let name = &client.name;
+        ensure!(revision >= least, rule, subject, "{name} is shown revision {revision}, and is owed {least}");
+        seen.set(revision.max(seen.get()));
+        scene.count(how);
+        Ok(Some((found, revision)))
+    }
+}
+
+/// A call that asks for one entry of the log.
+pub struct Write<T> {
+    subject: &'static str,
+    /// Of this call alone, so that its entries can be found. It begins with the subject.
+    author: Principal,
+    is_repeated: bool,
+    pub call: Call<Done<T>>,
+}
+
+impl<T: Debug + 'static> Write<T> {
+    /// Ask once without an idempotency key, or with one until it is decided.
+    pub async fn ask(
+        client: &Client,
+        subject: &'static str,
+        what: impl Display,
+        request: impl AsyncFn(App, Caller) -> Result<Done<T>, Fault> + 'static,
+    ) -> Self {
+        let author = Principal(format!("{subject}{}", client.key().key).into());
+        let (principal, is_repeated) = (author.clone(), client.dice.chance(0.4));
+        let signed = async move |app, caller| {
+            let caller = Caller { principal: principal.clone(), ..caller };
+            in_time(subject, caller, async |caller| request(app, caller).await).await
+        };
+        let call = if is_repeated {
+            client.insist(subject, what, patience(&client.dice), signed).await
+        } else {
+            client.call(subject, what, patience(&client.dice), signed).await
+        };
+        Self { subject, author, is_repeated, call }
+    }
+
+    /// The entry by which it took effect: one after a yes (C1), none after a no (C5), and never two (C10).
+    pub fn effect<'a>(&self, ledger: &'a Ledger) -> Result<Option<&'a Entry>, Violation> {
+        let Self { subject, author, is_repeated, call } = self;
+        let since = &ledger.entries[ledger.entries.partition_point(|entry| entry.at < call.asked)..];
+        let is_own = |entry: &&Entry| entry.command.as_ref().is_some_and(|it| it.principal == *author);
+        let own = || since.iter().filter(is_own);
+        let mut effects = own().filter(|entry| entry.reply.result.is_ok() && !entry.reply.replayed);
+        let effect = effects.next();
+        let made = effect.map(|entry| entry.revision);
+        ensure!(effects.next().is_none(), "C10", subject, "done at {made:?}, and once more: {call:?}");
+        if let Some(done) = call.yes() {
+            ensure!(made == Some(done.revision), "C1", subject, "the log has it at {made:?}: {call:?}");
+        }
+        if let Some(fault) = call.no() {
+            // A no speaks of one request. An earlier one of the same call may still arrive.
+            ensure!(*is_repeated || made.is_none(), "C5", subject, "refused, and done at {made:?}: {call:?}");
+            let mut refusals =
+                own().filter_map(|it| Some(refused(it.reply.result.as_ref().err()?, it.revision)));
+            let is_true = fault.revision.is_none()
+                || refusals.any(|it| (it.revision, &it.facts) == (fault.revision, &fault.facts));
+            ensure!(is_true, "C5", subject, "the log has no such refusal: {call:?}");
+        }
+        Ok(effect)
+    }
+}

@@ -1,0 +1,121 @@
+//! A counter that is added to under idempotency keys, which are repeated at once and much later (C10).
+//!
+//! The model is a sum: the first entry with a key adds, and every answer to that key is that entry's.
+
+use std::collections::BTreeMap;
+
+use coracle_api::Code;
+use coracle_app::counter::{self, Counted};
+use coracle_app::{Caller, Done};
+use coracle_recipes::counter::Add;
+use coracle_store::{Idempotency, Revision};
+use futures::future::try_join;
+
+use super::asking::{Reader, patience};
+use crate::client::{Call, Client};
+use crate::scene::Scene;
+use crate::verdict::{Verdict, Violation, ensure};
+
+const NAME: &str = "sum";
+
+/// One addition, with all requests for it.
+struct Addition {
+    key: Idempotency,
+    delta: i64,
+    calls: Vec<Call<Done<Counted>>>,
+}
+
+pub async fn run(scene: Scene) -> Verdict {
+    let adders = scene.judges("adder", 1..=4, async |client| add(&scene, &client).await);
+    let (additions, reads) = try_join(adders, read(&scene)).await?;
+    let mut undone: BTreeMap<_, _> = additions.iter().flatten().map(|it| (&it.key.key, it)).collect();
+    let (mut sum, mut sums) = (0, BTreeMap::new());
+    for entry in &scene.ledger().entries {
+        let key = entry.command.as_ref().and_then(|command| command.idempotency.as_ref());
+        let Some(Addition { key, delta, calls }) = key.and_then(|it| undone.remove(&it.key)) else {
+            continue;
+        };
+        let (key, previous, at) = (&key.key, sum, entry.revision);
+        sum += delta;
+        sums.insert(at, sum);
+        ensure!(
+            calls.iter().any(|call| call.no().is_none()),
+            "C5",
+            NAME,
+            "{key} was refused, and is done at {at}"
+        );
+        for done in calls.iter().filter_map(Call::yes) {
+            let is_first = (done.revision, done.outcome.previous, done.outcome.value) == (at, previous, sum);
+            ensure!(
+                is_first,
+                "C10",
+                NAME,
+                "{key} made {sum} of {previous} at {at}, and is answered {done:?}"
+            );
+            scene.count(if done.replayed { "counters: answered again" } else { "counters: added" });
+        }
+    }
+    for (key, addition) in undone {
+        ensure!(!addition.is_done(), "C1", NAME, "{key} was answered, and is not in the log");
+    }
+    for (told, at) in reads {
+        let sum = sums.range(..=at).next_back().map_or(0, |(_, sum)| *sum);
+        ensure!(
+            told == sum,
+            "C10",
+            NAME,
+            "it is {told} at {at}, and with one effect a key it would be {sum}"
+        );
+    }
+    Ok(())
+}
+
+async fn add(scene: &Scene, client: &Client) -> Result<Vec<Addition>, Violation> {
+    let (dice, mut all) = (&client.dice, Vec::<Addition>::new());
+    while scene.goes_on() {
+        dice.rest(0..=300).await;
+        let which = match all.last() {
+            Some(last) if !last.is_done() && dice.chance(0.7) => all.len() - 1,
+            Some(_) if dice.chance(0.3) => dice.draw(0..all.len()),
+            _ => {
+                all.push(Addition { key: client.key(), delta: dice.draw(1..=9), calls: Vec::new() });
+                all.len() - 1
+            }
+        };
+        let addition = &mut all[which];
+        if addition.is_done() && dice.chance(0.2) {
+            let call = ask(client, Idempotency { fingerprint: 1, ..addition.key.clone() }, 1000).await;
+            ensure!(call.yes().is_none(), "C10", NAME, "{} is taken for another request", addition.key.key);
+            if call.no().is_some_and(|fault| fault.code == Code::IdempotencyKeyReused) {
+                scene.count("counters: a reused key refused");
+            }
+        } else {
+            addition.calls.push(ask(client, addition.key.clone(), addition.delta).await);
+        }
+    }
+    Ok(all)
+}
+
+impl Addition {
+    fn is_done(&self) -> bool {
+        self.calls.iter().any(|call| call.yes().is_some())
+    }
+}
+
+async fn ask(client: &Client, key: Idempotency, delta: i64) -> Call<Done<Counted>> {
+    let what = format!("add {delta} as {}", key.key);
+    let add = Add { counter: NAME.into(), delta, min: None, max: None };
+    let request =
+        async move |app, caller| counter::add(&app, Caller { idempotency: Some(key), ..caller }, add).await;
+    client.call(NAME, what, patience(&client.dice), request).await
+}
+
+async fn read(scene: &Scene) -> Result<Vec<(i64, Revision)>, Violation> {
+    let (reader, mut reads) = (Reader::new(scene, scene.client("auditor"), NAME), Vec::new());
+    while scene.goes_on() {
+        reader.client.dice.rest(0..=500).await;
+        let found = reader.read("read", async |app| counter::read(&app, NAME)).await?;
+        reads.extend(found.map(|(counter, at)| (counter.value, at)));
+    }
+    Ok(reads)
+}

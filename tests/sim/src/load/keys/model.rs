@@ -1,0 +1,125 @@
+//! Keys as a plain map: what each entry of the log must have answered and changed (C5, C6, W8, W9).
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+use coracle_store::command::{Comparison, Delete, DeleteRange, Precondition, Put};
+use coracle_store::reply::{DeleteOutcome, PutOutcome, TransactionOutcome};
+use coracle_store::{Action, Condition, Key, Operation, Outcome, Record, Refusal, Revision};
+
+use super::Folder;
+use crate::scene::Scene;
+use crate::verdict::{Verdict, ensure};
+
+pub fn check(scene: &Scene, folder: Folder) -> Verdict {
+    let (mut keys, ours) = (BTreeMap::new(), folder.all().selection());
+    for entry in &scene.ledger().entries {
+        let events = entry.change.iter().flat_map(|change| &change.events);
+        let events: BTreeMap<_, _> = events
+            .filter(|event| ours.concerns(event))
+            .map(|event| (&event.key, (event.previous.as_deref(), event.record.as_deref())))
+            .collect();
+        let asked =
+            entry.command.as_ref().filter(|it| it.principal.0.starts_with(folder.0) && !entry.reply.replayed);
+        let Some(command) = asked else {
+            ensure!(events.is_empty(), "C1", folder.0, "no writer asked for {entry:?}");
+            continue;
+        };
+        let mut draft = Draft { keys: keys.clone(), revision: entry.revision };
+        let answer = draft.act(&command.action);
+        let rule = if matches!(command.action, Action::Transaction(_)) { "C6" } else { "C5" };
+        ensure!(answer == entry.reply.result, rule, folder.0, "a map answers {answer:?} to {entry:?}");
+        if answer.is_err() {
+            scene.count("keys: refused by a compare");
+            draft.keys.clone_from(&keys);
+        }
+        let all: BTreeSet<_> = keys.keys().chain(draft.keys.keys()).collect();
+        let both = all.into_iter().map(|key| (key, (keys.get(key), draft.keys.get(key))));
+        let changed: BTreeMap<_, _> = both.filter(|(_, (was, is))| was != is).collect();
+        ensure!(changed == events, rule, folder.0, "a map changes {changed:?} by {entry:?}");
+        keys = draft.keys;
+    }
+    Ok(())
+}
+
+/// The keys while one entry changes them.
+struct Draft {
+    keys: BTreeMap<Key, Record>,
+    revision: Revision,
+}
+
+impl Draft {
+    fn act(&mut self, action: &Action) -> Result<Outcome, Refusal> {
+        match action {
+            Action::One(operation) => self.operate(operation.clone()),
+            Action::Transaction(transaction) => {
+                let succeeded = transaction.conditions.iter().all(|condition| self.holds(condition));
+                let branch = if succeeded { &transaction.then } else { &transaction.otherwise };
+                let results = branch.iter().map(|it| self.operate(it.clone())).collect::<Result<_, _>>()?;
+                Ok(Outcome::Transaction(TransactionOutcome { succeeded, results }))
+            }
+            other => unreachable!("nobody draws {other:?}"),
+        }
+    }
+
+    fn operate(&mut self, operation: Operation) -> Result<Outcome, Refusal> {
+        let deleted = |deleted, previous| Outcome::Deleted(DeleteOutcome { deleted, more: false, previous });
+        Ok(match operation {
+            Operation::Get(key) => Outcome::Got(key.clone(), self.keys.get(&key).cloned()),
+            Operation::Put(Put { key, value, content_type, precondition, return_previous, .. }) => {
+                let (was, mod_revision, session) = (self.take(&key, precondition)?, self.revision, None);
+                let (create_revision, version) =
+                    was.as_ref().map_or((mod_revision, 1), |was| (was.create_revision, was.version + 1));
+                let record = Record { value, content_type, create_revision, mod_revision, version, session };
+                self.keys.insert(key.clone(), record);
+                Outcome::Put(PutOutcome { key, version, session, previous: was.filter(|_| return_previous) })
+            }
+            Operation::Delete(Delete { key, precondition, return_previous }) => {
+                let was = self.take(&key, precondition)?;
+                deleted(was.is_some().into(), was.filter(|_| return_previous))
+            }
+            Operation::DeleteRange(DeleteRange { start, end: Some(end) }) => {
+                deleted(self.keys.extract_if(start..end, |_, _| true).count() as u64, None)
+            }
+            other => unreachable!("nobody draws {other:?}"),
+        })
+    }
+
+    fn take(&mut self, key: &Key, precondition: Precondition) -> Result<Option<Record>, Refusal> {
+        let revision = self.keys.get(key).map(|record| record.mod_revision);
+        let holds = match precondition {
+            Precondition::None => true,
+            Precondition::Matches(expected) => revision == Some(expected),
+            Precondition::Absent => revision.is_none(),
+            Precondition::Present => revision.is_some(),
+        };
+        if !holds {
+            return Err(Refusal::RevisionMismatch(key.clone(), revision.unwrap_or_default()));
+        }
+        Ok(self.keys.remove(key))
+    }
+
+    fn holds(&self, condition: &Condition) -> bool {
+        let number = |key: &Key, of: fn(&Record) -> u64| self.keys.get(key).map_or(0, of);
+        let is = |how: &Comparison, order: Ordering| match how {
+            Comparison::Equal => order.is_eq(),
+            Comparison::NotEqual => order.is_ne(),
+            Comparison::Less => order.is_lt(),
+            Comparison::Greater => order.is_gt(),
+        };
+        match condition {
+            Condition::Exists(key, expected) => self.keys.contains_key(key) == *expected,
+            Condition::ModRevision(key, how, than) => {
+                is(how, number(key, |it| it.mod_revision.0).cmp(&than.0))
+            }
+            Condition::CreateRevision(key, how, than) => {
+                is(how, number(key, |it| it.create_revision.0).cmp(&than.0))
+            }
+            Condition::Version(key, how, than) => is(how, number(key, |it| it.version).cmp(than)),
+            Condition::Value(key, how, than) => {
+                self.keys.get(key).is_some_and(|it| is(how, it.value.cmp(than)))
+            }
+            other => unreachable!("nobody draws {other:?}"),
+        }
+    }
+}

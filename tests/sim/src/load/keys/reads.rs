@@ -1,0 +1,106 @@
+//! Callers that read, count and list keys, as they are and as they were (C4, C8, C9).
+
+use std::fmt::{Debug, Display};
+
+use coracle_api::Code;
+use coracle_app::kv::{self, List, Row};
+use coracle_app::{App, Fact, Fault};
+use coracle_store::{Key, Order, Revision, Selection};
+
+use super::FOLDER;
+use crate::load::asking::Reader;
+use crate::verdict::{Verdict, Violation, ensure};
+
+pub async fn read(reader: Reader<'_>) -> Verdict {
+    let dice = &reader.client.dice;
+    while reader.scene.goes_on() {
+        dice.rest(0..=300).await;
+        let at = dice.chance(0.3).then(|| Revision(reader.seen.get().0.saturating_sub(dice.draw(0..30))));
+        match dice.draw(0..4) {
+            0 => list(&reader, at).await?,
+            1 => count(&reader, at).await?,
+            _ => one(&reader, at).await?,
+        }
+    }
+    Ok(())
+}
+
+async fn one(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
+    let key = FOLDER.any_key(&reader.client.dice);
+    let (what, selection) = (format!("read {key:?}"), Selection::Key(key.clone()));
+    let look = async move |app: &App| kv::read(app, &key, at);
+    let Some((told, at)) = as_of(reader, at, &what, look).await? else { return Ok(()) };
+    let real = reader.scene.ledger().records(&selection, at).pop().map(|(_, record)| record);
+    ensure!(told == real, "C4", FOLDER.0, "{what} at {at} shows {told:?}, and it was {real:?}");
+    Ok(())
+}
+
+async fn count(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
+    let look = async move |app: &App| Ok(kv::count(app, &FOLDER.all(), at).await?);
+    let Some((told, at)) = as_of(reader, at, "count", look).await? else { return Ok(()) };
+    let real = reader.scene.ledger().records(&FOLDER.all().selection(), at).len() as u64;
+    ensure!(told == real, "C4", FOLDER.0, "{told} keys are counted at {at}, and there were {real}");
+    Ok(())
+}
+
+/// Each page may come from another node.
+async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
+    let dice = &reader.client.dice;
+    let (keys, limit) = (FOLDER.some_keys(dice), dice.draw(1..=3));
+    let order = dice.pick(&[Order::Ascending, Order::Descending]);
+    let mut told: Vec<(Key, _)> = Vec::new();
+    loop {
+        let (asked, last) = (keys.clone(), told.last().map(|(key, _)| key.clone()));
+        let what = format!("list {limit} behind {last:?}");
+        let look = async move |app: &App| {
+            let after = last.as_ref().map(Key::name);
+            let page = kv::list(app, &List { keys: &asked, order, delimiter: None, after, limit, at })?;
+            Ok(((page.rows, page.more), page.revision))
+        };
+        let Some(((rows, more), revision)) = as_of(reader, at, what, look).await? else { return Ok(()) };
+        let mut real = reader.scene.ledger().records(&keys.selection(), revision);
+        if order == Order::Descending {
+            real.reverse();
+        }
+        let due = real.len().min(told.len() + limit);
+        told.extend(rows.into_iter().filter_map(|row| match row {
+            Row::Key(key, record) => Some((key, record)),
+            Row::Folder(_) => None,
+        }));
+        let is_exact = told == real[..due] && more == (due < real.len());
+        ensure!(is_exact, "C8", FOLDER.0, "pages at {revision} show {told:?} and more={more}, of {real:?}");
+        if !more {
+            reader.scene.count("keys: listed to the last page");
+            return Ok(());
+        }
+        at = Some(revision);
+        dice.rest(0..=200).await;
+    }
+}
+
+/// Read the present, or a revision. That is refused exactly if the node has it no more, or not yet.
+async fn as_of<T: Debug + 'static>(
+    reader: &Reader<'_>,
+    at: Option<Revision>,
+    what: impl Display,
+    look: impl AsyncFnOnce(&App) -> Result<(T, Revision), Fault> + 'static,
+) -> Result<Option<(T, Revision)>, Violation> {
+    let what = at.map_or_else(|| what.to_string(), |at| format!("{what} at {at}"));
+    let read = reader.read(&what, async move |app| (look(&app).await, app.revision()));
+    let Some((found, newest)) = read.await? else { return Ok(None) };
+    let (ledger, at) = (reader.scene.ledger(), at.unwrap_or(newest));
+    let is_right = match &found {
+        Ok((_, shown)) => {
+            reader.scene.count(if at < newest { "keys: read in the past" } else { "keys: read" });
+            let oldest = ledger.made(newest).map_or(Revision(0), |entry| entry.compacted);
+            *shown == at && (oldest..=newest).contains(&at)
+        }
+        Err(fault) if fault.code == Code::Compacted => {
+            reader.scene.count("keys: refused as compacted");
+            matches!(fault.facts[..], [(_, Fact::Number(oldest))] if at.0 < oldest && oldest <= ledger.compacted().0)
+        }
+        Err(_) => at > newest,
+    };
+    ensure!(is_right, "C9", FOLDER.0, "a node at revision {newest} answers `{what}` with {found:?}");
+    Ok(found.ok())
+}

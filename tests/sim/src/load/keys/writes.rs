@@ -1,0 +1,119 @@
+//! Callers that put, delete, compare and transact.
+
+use coracle_app::{kv, txn};
+use coracle_store::command::{Comparison, Delete, DeleteRange, Precondition, Put, Transaction};
+use coracle_store::{Action, Attach, Condition, ContentType, Key, Operation, Outcome, Revision, Selection};
+
+use super::{Folder, model};
+use crate::client::Client;
+use crate::dice::Dice;
+use crate::load::asking::Write;
+use crate::scene::Scene;
+use crate::verdict::{Verdict, ensure};
+
+/// Change the keys of a folder while the scene goes on. What callers were told must be in the log, and that fit the model.
+pub async fn write(scene: &Scene, folder: Folder) -> Verdict {
+    let pace = scene.dice.pick(&[100, 300, 800]);
+    let work = async |client: Client| {
+        let mut writes = Vec::new();
+        while scene.goes_on() {
+            let action = Wishes { scene, dice: &client.dice, folder }.action();
+            // Meanwhile others may change what it compares.
+            client.dice.rest(0..=pace).await;
+            writes.push((ask(&client, folder, action.clone()).await, action));
+        }
+        writes
+    };
+    let writes = scene.callers("writer", 1..=4, work).await;
+    let ledger = scene.ledger();
+    for (write, action) in writes.iter().flatten() {
+        let Some(entry) = write.effect(&ledger)? else { continue };
+        let told = write.call.yes().map(|done| &done.outcome);
+        let is_same = entry.command.as_ref().is_some_and(|command| command.action == *action)
+            && told.is_none_or(|told| entry.reply.result.as_ref() == Ok(told));
+        ensure!(is_same, "C1", folder.0, "{action:?} was answered {told:?}, and the log has {entry:?}");
+        scene.count(if told.is_some() { "keys: written" } else { "keys: written without an answer" });
+    }
+    model::check(scene, folder)
+}
+
+async fn ask(client: &Client, folder: Folder, action: Action) -> Write<Outcome> {
+    let what = action.clone();
+    let request = async move |app, caller| {
+        Ok(match action.clone() {
+            Action::One(Operation::Put(put)) => kv::put(&app, caller, put).await?.map(Outcome::Put),
+            Action::One(Operation::Delete(it)) => kv::delete(&app, caller, it).await?.map(Outcome::Deleted),
+            Action::Transaction(it) => txn::run(&app, caller, it).await?.map(Outcome::Transaction),
+            other => unreachable!("nobody draws {other:?}"),
+        })
+    };
+    Write::ask(client, folder.0, format_args!("{what:?}"), request).await
+}
+
+/// Draws what a writer asks for.
+struct Wishes<'a> {
+    scene: &'a Scene,
+    dice: &'a Dice,
+    folder: Folder,
+}
+
+impl Wishes<'_> {
+    fn action(&self) -> Action {
+        if self.dice.chance(0.7) {
+            return Action::One(self.change(self.folder.any_key(self.dice)));
+        }
+        let conditions = (0..self.dice.draw(0..=2)).map(|_| self.condition()).collect();
+        Action::Transaction(Transaction { conditions, then: self.branch(), otherwise: self.branch() })
+    }
+
+    fn change(&self, key: Key) -> Operation {
+        let precondition = match self.dice.draw(0..12) {
+            0 => Precondition::Absent,
+            1 => Precondition::Present,
+            2..=4 => Precondition::Matches(self.revision_of(&key)),
+            _ => Precondition::None,
+        };
+        let return_previous = self.dice.chance(0.3);
+        if self.dice.chance(0.2) {
+            return Operation::Delete(Delete { key, precondition, return_previous });
+        }
+        let value = self.dice.draw(0..1_000_000).to_string().into_bytes().into();
+        let (content_type, attach) = (ContentType::Text, Attach::None);
+        Operation::Put(Put { key, value, content_type, attach, precondition, return_previous })
+    }
+
+    /// Each operation has two keys to itself: a transaction may write none twice.
+    fn branch(&self) -> Vec<Operation> {
+        let Self { dice, folder, .. } = self;
+        let operation = |first| match dice.draw(0..8) {
+            0 | 1 => None,
+            2 => Some(Operation::Get(folder.any_key(dice))),
+            3 => Some(Operation::DeleteRange(DeleteRange {
+                start: folder.key(first),
+                end: Some(folder.key(first + 2)),
+            })),
+            _ => Some(self.change(folder.key(first + dice.draw(0..2)))),
+        };
+        (0..Folder::SIZE).step_by(2).filter_map(operation).collect()
+    }
+
+    fn condition(&self) -> Condition {
+        let key = self.folder.any_key(self.dice);
+        let revision = self.revision_of(&key);
+        let how =
+            self.dice.pick(&[Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater]);
+        match self.dice.draw(0..5) {
+            0 => Condition::Exists(key, self.dice.chance(0.7)),
+            1 => Condition::Version(key, how, self.dice.draw(0..4)),
+            2 => Condition::Value(key, how, b"5".as_slice().into()),
+            3 => Condition::CreateRevision(key, how, revision),
+            _ => Condition::ModRevision(key, how, revision),
+        }
+    }
+
+    fn revision_of(&self, key: &Key) -> Revision {
+        let ledger = self.scene.ledger();
+        let found = ledger.records(&Selection::Key(key.clone()), ledger.revision());
+        found.first().map_or(Revision(0), |(_, record)| record.mod_revision)
+    }
+}

@@ -1,0 +1,132 @@
+//! A service as a table: after each entry of the log its events must have told exactly these rows.
+
+use std::collections::BTreeMap;
+
+use coracle_recipes as recipes;
+use coracle_recipes::service::{Instance, Named, Operation, Refusal, Settings, Status, told};
+use coracle_store::{self as store, Action, Attach, Cause, Millis, Revision, SessionId, Timestamp, session};
+
+use super::NAME;
+use crate::ledger::Entry;
+use crate::scene::Scene;
+use crate::verdict::{Verdict, ensure};
+
+#[derive(Debug, PartialEq, Eq)]
+struct Row {
+    generation: Revision,
+    session: SessionId,
+    status: Status,
+    /// Its session has expired, and at this log time it goes.
+    leaves: Option<Timestamp>,
+}
+
+impl Row {
+    fn of(it: &Instance) -> Option<Self> {
+        Some(Self {
+            generation: it.generation,
+            session: it.session()?,
+            status: it.status(),
+            leaves: it.leaves,
+        })
+    }
+}
+
+#[derive(Default)]
+struct Table {
+    rows: BTreeMap<Box<str>, Row>,
+    settings: Settings,
+}
+
+pub fn check(scene: &Scene) -> Verdict {
+    let (mut table, mut real) = (Table::default(), BTreeMap::new());
+    for entry in &scene.ledger().entries {
+        let mut rule = "D2";
+        match entry.command.as_ref().filter(|_| !entry.reply.replayed).map(|command| &command.action) {
+            Some(Action::One(store::Operation::Program(bytes))) => {
+                if let Ok(recipes::Operation::Service(operation)) = recipes::Operation::decode(bytes) {
+                    rule = "D3";
+                    let done = table.operate(operation, entry.revision).map_err(store::Refusal::from);
+                    let is_same = done.as_ref().err() == entry.reply.result.as_ref().err();
+                    ensure!(is_same, rule, NAME, "a table answers {done:?} to {entry:?}");
+                    scene.count(done.unwrap_or("services: a late call refused"));
+                }
+            }
+            Some(Action::Advance) => table.rows.retain(|_, row| row.leaves.is_none_or(|at| at > entry.time)),
+            _ => {}
+        }
+        for event in entry.change.iter().flat_map(|change| &change.events) {
+            if let Some((id, _, is)) = told(event) {
+                real.remove(&*id);
+                real.extend(is.as_ref().and_then(Row::of).map(|row| (id.into_boxed_str(), row)));
+            } else if let (Some(session), None) = (session::id_of(&event.key), &event.record)
+                && table.lose(session, entry)
+            {
+                ensure!(
+                    event.cause == Cause::SessionExpired,
+                    "D1",
+                    NAME,
+                    "an instance loses its session by {entry:?}"
+                );
+                scene.count("services: lost");
+            }
+        }
+        ensure!(real == table.rows, rule, NAME, "it has {real:?} and not {:?} after {entry:?}", table.rows);
+    }
+    Ok(())
+}
+
+impl Table {
+    /// Answers what to count.
+    fn operate(&mut self, operation: Operation, generation: Revision) -> Result<&'static str, Refusal> {
+        match operation {
+            Operation::Configure(_, settings) => {
+                self.settings = settings;
+                Ok("services: configured")
+            }
+            Operation::Register(register) => {
+                let Attach::Private(open) = register.attach else { unreachable!("each has a ttl") };
+                let row = Row { generation, session: open.id, status: register.status, leaves: None };
+                Ok(self
+                    .rows
+                    .insert(register.named.id, row)
+                    .map_or("services: registered", |_| "services: replaced"))
+            }
+            Operation::Renew(named, news) => {
+                let row = self.find(&named)?;
+                if row.leaves.is_some() {
+                    return Err(Refusal::Lost(row.session));
+                }
+                row.status = news.status.unwrap_or(row.status);
+                Ok("services: a new status")
+            }
+            Operation::Deregister(named) => {
+                self.find(&named)?;
+                self.rows.remove(&named.id);
+                Ok("services: deregistered")
+            }
+            other => unreachable!("nobody draws {other:?}"),
+        }
+    }
+
+    fn find(&mut self, named: &Named) -> Result<&mut Row, Refusal> {
+        let row = self.rows.get_mut(&named.id).ok_or(Refusal::NotFound)?;
+        if named.generation == Some(row.generation) {
+            Ok(row)
+        } else {
+            Err(Refusal::Replaced(row.generation))
+        }
+    }
+
+    /// A session ends. True if an instance lived by it.
+    fn lose(&mut self, session: SessionId, entry: &Entry) -> bool {
+        let Some((id, row)) = self.rows.extract_if(.., |_, row| row.session == session).next() else {
+            return false;
+        };
+        let stays = self.settings.deregister_after;
+        if stays > Millis(0) {
+            self.rows
+                .insert(id, Row { status: Status::Critical, leaves: Some(entry.time.after(stays)), ..row });
+        }
+        true
+    }
+}

@@ -1,0 +1,86 @@
+//! Callers that list and pick instances. Both must agree with what a watch has told up to their revision (D2).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coracle_app::service;
+use coracle_recipes::service::{Filter, Instance, Strategy, Wish, told};
+use coracle_store::{Cause, Event, Revision};
+use futures::TryFutureExt;
+
+use super::{IDS, NAME, ZONES, keys};
+use crate::client::awaited;
+use crate::load::asking::Reader;
+use crate::verdict::{Verdict, ensure};
+
+const STRATEGIES: [Strategy; 5] =
+    [Strategy::RoundRobin, Strategy::Random, Strategy::Weighted, Strategy::Least, Strategy::Sticky];
+
+pub async fn seek(reader: Reader<'_>) -> Verdict {
+    let dice = &reader.client.dice;
+    while reader.scene.goes_on() {
+        dice.rest(0..=300).await;
+        let filter = Filter { zone: dice.chance(0.3).then(|| dice.pick(&ZONES).into()), ..Filter::default() };
+        if dice.chance(0.3) {
+            list(&reader, Filter { healthy: dice.chance(0.5), ..filter }).await?;
+        } else {
+            pick(&reader, filter).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn list(reader: &Reader<'_>, filter: Filter) -> Verdict {
+    let asked = filter.clone();
+    let look = async move |app| {
+        let found = service::read(&app, NAME, asked).await;
+        (found.shown.map(|shown| shown.items).unwrap_or_default(), found.revision)
+    };
+    let Some((told, at)) = reader.read("list", look).await? else { return Ok(()) };
+    let real = Vec::from_iter(instances(reader, &filter, at));
+    ensure!(told == real, "D2", NAME, "a list at {at} shows {told:?}, of {real:?}");
+    reader.scene.count("services: listed");
+    Ok(())
+}
+
+/// A pick has as many different healthy instances as were wished for, if there are so many.
+async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
+    let (dice, asked) = (&reader.client.dice, filter.clone());
+    let (strategy, count, excluded) = (dice.pick(&STRATEGIES), dice.draw(1..=3), dice.pick(&IDS));
+    let wish =
+        Wish { strategy, key: "ann".into(), zone: None, count, exclude: BTreeSet::from([excluded.into()]) };
+    let look = async move |app| match service::pick(&app, NAME, &asked, wish, None).and_then(awaited).await {
+        Ok((picked, at)) => (picked.candidates, at),
+        Err(nobody) => (Vec::new(), nobody.revision.unwrap_or_default()),
+    };
+    let what = format!("pick {count} by {strategy:?} in {:?}, not {excluded}", filter.zone);
+    let Some((picked, at)) = reader.read(what, look).await? else { return Ok(()) };
+    let mut left = instances(reader, &Filter { healthy: true, ..filter }, at);
+    left.remove(excluded);
+    ensure!(
+        picked.len() == count.min(left.len()),
+        "D2",
+        NAME,
+        "a pick of {count} at {at} has {} of {:?}",
+        picked.len(),
+        left.keys()
+    );
+    for it in picked {
+        let real = left.remove(&*it.id);
+        ensure!(
+            real.as_ref() == Some(&it.instance),
+            "D2",
+            NAME,
+            "a pick at {at} has {it:?}, which was {real:?}"
+        );
+        reader.scene.count("services: picked");
+    }
+    Ok(())
+}
+
+fn instances(reader: &Reader<'_>, filter: &Filter, at: Revision) -> BTreeMap<String, Instance> {
+    let admitted = |(key, record)| {
+        let (id, _, is) = told(&Event { key, record: Some(record), previous: None, cause: Cause::Command })?;
+        Some((id, is.filter(|instance| filter.admits(instance))?))
+    };
+    reader.scene.ledger().records(&keys(), at).into_iter().filter_map(admitted).collect()
+}

@@ -1,0 +1,153 @@
+//! A session as its owner knows it, held against its end in the ledger.
+
+use std::time::Duration;
+
+use coracle_api::Code;
+use coracle_store::{Cause, Millis, SessionId, session};
+use tokio::time::sleep;
+
+use crate::client::{Call, Told};
+use crate::dice::Dice;
+use crate::scene::Scene;
+use crate::story::{self, Time};
+use crate::verdict::{Verdict, ensure};
+
+/// How long a session may outlive its ttl in a whole cluster.
+const SLACK: Duration = Duration::from_secs(3);
+/// The ways to say that it has ended.
+const OVER: [Code; 5] = [
+    Code::SessionExpired,
+    Code::SessionNotFound,
+    Code::FenceStale,
+    Code::InstanceNotFound,
+    Code::InstanceReplaced,
+];
+
+/// Which rule is broken if it ends too early, too late, or is wrongly said to be alive or over.
+#[derive(Clone, Copy)]
+pub struct Rules {
+    pub early: &'static str,
+    pub late: &'static str,
+    pub over: &'static str,
+}
+
+/// See the module.
+pub struct Lease<'a> {
+    pub scene: &'a Scene,
+    rules: Rules,
+    subject: String,
+    pub session: SessionId,
+    ttl: Duration,
+    /// It was promised not to expire before.
+    pub until: Time,
+    /// Its owner has not tried to renew it since.
+    pub tried: Time,
+    /// Somebody may have asked for its end.
+    pub may_be_ended: bool,
+    /// Its owner was told so.
+    pub is_over: bool,
+}
+
+impl<'a> Lease<'a> {
+    pub fn new(
+        scene: &'a Scene,
+        rules: Rules,
+        subject: &str,
+        session: SessionId,
+        ttl: Millis,
+        until: Time,
+    ) -> Self {
+        let (subject, ttl, tried) = (subject.into(), Duration::from_millis(ttl.0), story::now());
+        Self { scene, rules, subject, session, ttl, until, tried, may_be_ended: false, is_over: false }
+    }
+
+    /// How long to wait so that a renewal races the expiry.
+    pub fn last_moment(&self, dice: &Dice) -> Duration {
+        (self.until + dice.millis(0..=120)).saturating_sub(story::now() + Duration::from_millis(20))
+    }
+
+    /// A renewal, which answers how long it is good for.
+    pub fn renewed(&mut self, call: &Call<Duration>) -> Verdict {
+        self.tried = call.answered;
+        if let Some(valid_for) = call.yes() {
+            ensure!(
+                *valid_for == self.ttl,
+                self.rules.early,
+                self.subject,
+                "a ttl of {:?} is renewed for {valid_for:?}",
+                self.ttl
+            );
+            self.until = self.until.max(call.asked + *valid_for);
+        }
+        self.answered(call)
+    }
+
+    /// Any call that needs the session alive.
+    pub fn answered<T>(&mut self, call: &Call<T>) -> Verdict {
+        match &call.told {
+            Told::Yes(_) => self.told_alive(call.asked),
+            Told::No(fault) if OVER.contains(&fault.code) => self.told_over(),
+            Told::No(_) | Told::Unknown => Ok(()),
+        }
+    }
+
+    pub fn told_alive(&self, asked: Time) -> Verdict {
+        let Self { rules, subject, session, .. } = self;
+        let Some((end, _)) = self.end() else { return Ok(()) };
+        ensure!(
+            asked <= end,
+            rules.over,
+            subject,
+            "session {session} ended at {end:?}, and a call of {asked:?} finds it alive"
+        );
+        Ok(())
+    }
+
+    pub fn told_over(&mut self) -> Verdict {
+        self.is_over = true;
+        ensure!(
+            self.end().is_some(),
+            self.rules.over,
+            self.subject,
+            "session {} lives, and is said to be over",
+            self.session
+        );
+        Ok(())
+    }
+
+    /// Wait for its end, now that nobody renews it.
+    pub async fn ends_in_time(&self) -> Verdict {
+        let Self { scene, rules, subject, session, ttl, until, tried, .. } = self;
+        loop {
+            let end = self.end();
+            let alive = end.map_or_else(story::now, |(at, _)| at);
+            let since = alive.saturating_sub(*ttl + SLACK);
+            let is_late = since > *tried && scene.was_quiet(since, alive);
+            ensure!(
+                !is_late,
+                rules.late,
+                subject,
+                "session {session} was left at {tried:?}, and lives at {alive:?}"
+            );
+            if let Some((at, cause)) = end {
+                let is_due = if cause == Cause::SessionExpired { at >= *until } else { self.may_be_ended };
+                ensure!(
+                    is_due,
+                    rules.early,
+                    subject,
+                    "session {session} was good until {until:?}, and ends at {at:?}: {cause:?}"
+                );
+                return Ok(());
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    fn end(&self) -> Option<(Time, Cause)> {
+        let (ledger, key) = (self.scene.ledger(), session::key(self.session));
+        let (at, last) = ledger.entries.iter().rev().find_map(|entry| {
+            Some((entry.at, entry.change.as_ref()?.events.iter().find(|event| event.key == key)?))
+        })?;
+        last.record.is_none().then_some((at, last.cause))
+    }
+}

@@ -1,0 +1,65 @@
+//! The sessions of all loads as two tables: who lives, and which key belongs to whom (S3, S4).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coracle_store::command::OnExpire;
+use coracle_store::{Cause, Family, Session, session};
+
+use crate::scene::Scene;
+use crate::story::Time;
+use crate::verdict::{Verdict, ensure};
+
+pub fn check(scene: &Scene) -> Verdict {
+    // Each with the time of the last entry that opened or renewed it.
+    let mut living = BTreeMap::<_, (Session, Time)>::new();
+    let mut owners = BTreeMap::new();
+    for (entry, change) in scene.ledger().changes() {
+        let (at, mut ended) = (change.revision, BTreeMap::new());
+        for event in &change.events {
+            let Some(id) = session::id_of(&event.key) else { continue };
+            if let Some(record) = &event.record {
+                let session = Session::decode(&record.value).expect("the store wrote it");
+                if living.get(&id).is_none_or(|(was, _)| was.generation != session.generation) {
+                    living.insert(id, (session, entry.at));
+                }
+            } else if let Some((session, renewed)) = living.remove(&id) {
+                let has_expired = event.cause == Cause::SessionExpired;
+                let is_early = has_expired && entry.at < renewed + Duration::from_millis(session.ttl.0);
+                ensure!(
+                    !is_early,
+                    "S4",
+                    session.name,
+                    "the log renews {id} at {renewed:?}, and lets it expire at {:?}",
+                    entry.at
+                );
+                scene.count(if has_expired { "sessions: expired" } else { "sessions: closed" });
+                ended.insert(id, session.on_expire);
+            }
+        }
+        for event in &change.events {
+            let (key, owner) = (&event.key, owners.remove(&event.key));
+            if key.family() == Family::KV && event.cause != Cause::Command {
+                let done = if event.record.is_some() { OnExpire::Release } else { OnExpire::Delete };
+                let due = owner.and_then(|owner| ended.get(&owner));
+                ensure!(
+                    due == Some(&done),
+                    "S3",
+                    "",
+                    "revision {at} does {done:?} to {key:?}, where {due:?} is due"
+                );
+                scene.count("sessions: a key let go at the end");
+            }
+            owners.extend(event.record.as_ref().and_then(|record| Some((key.clone(), record.session?))));
+        }
+        for (key, owner) in &owners {
+            ensure!(
+                living.contains_key(owner),
+                "S3",
+                "",
+                "at revision {at} {key:?} belongs to {owner}, which has ended"
+            );
+        }
+    }
+    Ok(())
+}

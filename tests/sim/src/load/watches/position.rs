@@ -1,0 +1,145 @@
+//! A watcher as a position in the ledger: each frame must tell exactly what comes next there.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coracle_app::follow::{self, Items};
+use coracle_store::{Change, Revision, Selection};
+
+use crate::client::Client;
+use crate::scene::Scene;
+use crate::story::{self, Time};
+use crate::verdict::{Verdict, Violation, ensure};
+
+/// How soon a whole cluster tells of a change.
+pub const PROMPT: Duration = Duration::from_secs(1);
+
+pub type Frame = follow::Frame<Items, Vec<Arc<Change>>>;
+
+/// See the module.
+pub struct Position<'a> {
+    pub(super) scene: &'a Scene,
+    name: String,
+    pub(super) subject: &'static str,
+    pub(super) keys: Selection,
+    /// It knows all up to here.
+    pub(super) after: Revision,
+    /// It has asked for what there is, or was told of a gap.
+    pub(super) awaits_snapshot: bool,
+}
+
+impl<'a> Position<'a> {
+    pub fn new(scene: &'a Scene, client: &Client, subject: &'static str, keys: Selection) -> Self {
+        Self { scene, name: client.name.clone(), subject, keys, after: Revision(0), awaits_snapshot: false }
+    }
+
+    pub(super) fn take(&mut self, frame: &Frame) -> Verdict {
+        let Self { scene, subject, after, ref name, .. } = *self;
+        match (frame, self.awaits_snapshot) {
+            (Frame::Snapshot { revision, items: Items::Records(told), more: false }, true) => {
+                let real = scene.ledger().records(&self.keys, *revision);
+                ensure!(*told == real, "C4", subject, "{name} is shown {told:?} at {revision}, of {real:?}");
+                ensure!(*revision >= after, "W1", subject, "{name} is taken back from {after} to {revision}");
+                (self.after, self.awaits_snapshot) = (*revision, false);
+            }
+            // The revision of its snapshot was compacted before it read that.
+            (Frame::Lagged { after: 0 }, true) => self.is_compacted()?,
+            (Frame::Changes(changes), false) => changes.iter().try_for_each(|change| self.step(change))?,
+            (Frame::Synced { after, .. } | Frame::Progress { after, .. }, false) => {
+                self.pass("W6", Revision(*after))?;
+                scene.count("watches: progress");
+            }
+            (Frame::Bye { after, .. }, false) => {
+                self.pass("W5", Revision(*after))?;
+                scene.count("watches: sent elsewhere");
+            }
+            (Frame::Lagged { after }, false) => {
+                self.pass("W10", Revision(*after))?;
+                self.is_compacted()?;
+                scene.count("watches: lagged");
+            }
+            (Frame::Gap { from, to }, false) => {
+                let is_true = *from == after.0 && from < to && *to <= scene.ledger().compacted().0;
+                ensure!(is_true, "W10", subject, "{name} is at {after}, and there is no {frame:?}");
+                self.awaits_snapshot = true;
+                scene.count("watches: gaps");
+            }
+            _ => return Err(Violation::new("W10", subject, format!("{name} is told {frame:?} out of turn"))),
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, told: &Change) -> Verdict {
+        let Self { scene, subject, after, .. } = *self;
+        let at = told.revision;
+        ensure!(at >= after, "W1", subject, "{} is told revision {at} after {after}", self.name);
+        ensure!(at != after, "W2", subject, "{} is told revision {at} twice", self.name);
+        self.pass("W4", Revision(at.0 - 1))?;
+        let ledger = scene.ledger();
+        let real = ledger.touching(&self.keys, self.after).next().map(|(_, change)| change);
+        ensure!(
+            real.is_some_and(|real| real.revision == at),
+            "W7",
+            subject,
+            "{} did not ask for {told:?}",
+            self.name
+        );
+        ensure!(real == Some(told), "W3", subject, "{} is told {told:?}, and it was {real:?}", self.name);
+        self.after = at;
+        scene.count("watches: changes told");
+        Ok(())
+    }
+
+    /// The revision that it must be told next, and when that was made.
+    fn next(&self) -> Option<(Revision, Time)> {
+        self.scene
+            .ledger()
+            .touching(&self.keys, self.after)
+            .next()
+            .map(|(entry, _)| (entry.revision, entry.at))
+    }
+
+    /// It is told that nothing else has happened up to a revision.
+    pub(super) fn pass(&mut self, rule: &'static str, to: Revision) -> Verdict {
+        let Self { name, subject, after, .. } = &*self;
+        let furthest =
+            self.next().map_or(self.scene.ledger().revision().max(*after), |(next, _)| Revision(next.0 - 1));
+        ensure!(to >= *after, rule, subject, "{name} is taken back from {after} to {to}");
+        ensure!(
+            to <= furthest,
+            rule,
+            subject,
+            "{name} is taken from {after} to {to}, and misses {}",
+            furthest.next()
+        );
+        self.after = to;
+        Ok(())
+    }
+
+    /// It is told that what it needs is gone.
+    pub(super) fn is_compacted(&self) -> Verdict {
+        let Self { scene, name, subject, after, .. } = self;
+        ensure!(
+            *after < scene.ledger().compacted(),
+            "W10",
+            subject,
+            "{name} is refused what follows {after}, which is kept"
+        );
+        Ok(())
+    }
+
+    /// It has listened since some time, and so must know what is not quite new.
+    pub(super) fn is_not_behind(&self, since: Time) -> Verdict {
+        let Some((revision, made)) = self.next() else { return Ok(()) };
+        let due = story::now().saturating_sub(PROMPT);
+        let is_late = made.max(since) < due && self.scene.was_quiet(due, story::now());
+        ensure!(
+            !is_late,
+            "W11",
+            self.subject,
+            "{} still waits for revision {revision} of {made:?}",
+            self.name
+        );
+        Ok(())
+    }
+}
