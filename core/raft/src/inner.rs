@@ -10,7 +10,7 @@ use coracle_store::{Millis, Program, SessionId};
 use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::contact::{self, Contact};
 use crate::disk::{Disk, SnapshotData};
@@ -243,7 +243,10 @@ impl Inner {
                 self.renewals.enqueue(session, deadline, move |answer| {
                     let _ = done.send(answer);
                 });
-                answer.await.unwrap_or(Answer::Failed(Failure::Stopping))
+                match timeout_at(deadline, answer).await {
+                    Ok(answer) => answer.unwrap_or(Answer::Failed(Failure::Stopping)),
+                    Err(_) => Answer::Failed(Failure::NotLeader),
+                }
             }
             Ask::Validity(sessions) => Answer::Validity(self.remaining(&sessions)),
             Ask::Admit(_) | Ask::Promote(_) | Ask::Remove(_) | Ask::Transfer(_) | Ask::Introduce(..) => {

@@ -238,7 +238,7 @@ impl Inner {
     pub async fn read_barrier(&self, deadline: Instant) -> Result<(), Circumstance> {
         loop {
             self.check_running()?;
-            match self.barrier.join().await {
+            match timeout_at(deadline, self.barrier.join()).await.map_err(|_| Circumstance::NoLeader)? {
                 None => return Err(Circumstance::ShuttingDown),
                 Some(Ok(index)) => {
                     return self.shared.index.wait(index, deadline).await.map_err(|_| Circumstance::Behind);

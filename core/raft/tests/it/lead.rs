@@ -11,13 +11,14 @@ use coracle_raft::network::{
 };
 use coracle_raft::types::{EntryPayload, Member, NodeId, SnapshotMeta, Types, Vote};
 use coracle_raft::{Circumstance, Node, Options, Start};
+use coracle_store::SessionId;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tempfile::TempDir;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::network::fixture::{FakeIncoming, Myself, listen};
 use crate::node::{program, put, soon};
@@ -113,10 +114,15 @@ impl Service for Follower {
     }
 }
 
-/// openraft takes the late answer for one to the read's round: the entry is committed by it, that is told, and what is
-/// told counts as answered. But a successor may have been elected and have written since.
-#[tokio::test]
-async fn an_answer_to_what_was_sent_before_a_read_does_not_let_it_through() {
+/// A node that leads such a follower.
+struct Pair {
+    node: Node,
+    mood: Arc<watch::Sender<Mood>>,
+    ignored: Arc<AtomicUsize>,
+    _kept: (Server, TempDir),
+}
+
+async fn pair() -> Pair {
     let (ours, theirs) = (listen().await, listen().await);
     let member = |name: &str, at: &tokio::net::TcpListener| {
         let peer = at.local_addr().unwrap().to_string();
@@ -135,12 +141,19 @@ async fn an_answer_to_what_was_sent_before_a_read_does_not_let_it_through() {
     let follower = Follower { mood: mood.clone(), ignored: ignored.clone(), unanswered: Mutex::default() };
     let myself = Myself::of_cluster(2, node.status().cluster);
     myself.last_log.store(u64::MAX, Ordering::SeqCst);
-    let _server =
+    let server =
         Server::start(theirs, None, Limits::default(), Peers::new(myself, None).unwrap(), Arc::new(follower))
             .unwrap();
     node.propose(&put("a", "1"), soon()).await.unwrap();
     node.read_barrier(soon()).await.expect("an older build is asked in its own words");
+    Pair { node, mood, ignored, _kept: (server, data) }
+}
 
+/// openraft takes the late answer for one to the read's round: the entry is committed by it, that is told, and what is
+/// told counts as answered. But a successor may have been elected and have written since.
+#[tokio::test]
+async fn an_answer_to_what_was_sent_before_a_read_does_not_let_it_through() {
+    let Pair { node, mood, ignored, .. } = &pair().await;
     mood.send_replace(Mood::Listens);
     let write = tokio::spawn({
         let node = node.clone();
@@ -158,5 +171,19 @@ async fn an_answer_to_what_was_sent_before_a_read_does_not_let_it_through() {
     mood.send_replace(Mood::Silent);
     write.await.unwrap().expect("a quorum has it");
     assert_eq!(read.await.unwrap(), Err(Circumstance::NoLeader));
+    node.shutdown().await;
+}
+
+/// A round that nobody answers takes half a second, and a caller may come in the middle of the one before its own.
+#[tokio::test]
+async fn reads_and_renewals_do_not_wait_for_a_round_beyond_their_deadline() {
+    let Pair { node, mood, .. } = &pair().await;
+    mood.send_replace(Mood::Silent);
+    let (deadline, patience) = (Instant::now() + Duration::from_millis(50), Duration::from_millis(400));
+    let answers = tokio::join!(
+        timeout(patience, node.read_barrier(deadline)),
+        timeout(patience, node.renew(SessionId(1), deadline))
+    );
+    assert!(matches!(answers, (Ok(Err(Circumstance::NoLeader)), Ok(Err(_)))), "{answers:?}");
     node.shutdown().await;
 }
