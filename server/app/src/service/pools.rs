@@ -41,6 +41,8 @@ struct Followed {
     prefix: Vec<u8>,
     watch: Watch,
     revision: Revision,
+    /// It has to get this far by reading, whatever the watch says. A caller may hang up in the middle of that.
+    owed: Revision,
     cursor: u64,
     clock: Clock,
 }
@@ -136,7 +138,8 @@ impl Followed {
         let clock = Clock { seen: taken.seen, at: Instant::now() };
         // Not all nodes begin with the same instance.
         let cursor = world::random();
-        Self { service, filter, pool, prefix, watch, revision: taken.revision, cursor, clock }
+        let revision = taken.revision;
+        Self { service, filter, pool, prefix, watch, revision, owed: revision, cursor, clock }
     }
 
     /// Show what this node knows.
@@ -147,13 +150,13 @@ impl Followed {
         let is_announced =
             node.wait_revision(revision, Instant::now()).now_or_never().is_some_and(|it| it.is_ok());
         let is_silent = self.watch.changed().now_or_never().is_none();
-        if is_silent && is_announced {
+        if is_silent && is_announced && self.revision >= self.owed {
             self.revision = self.revision.max(revision);
             return;
         }
         // What the watch has told is not told again, and may be newer than the revision above.
-        let revision = node.read(Store::revision);
-        while self.revision < revision {
+        self.owed = node.read(Store::revision);
+        while self.revision < self.owed {
             let Some(changes) = self.changes(node) else {
                 let (pool, taken) = laid_out(node, &self.service, &self.filter).await;
                 (self.pool, self.revision) = (pool, taken.revision);
@@ -162,7 +165,7 @@ impl Followed {
             for change in changes {
                 self.take_in(node, &change);
             }
-            if self.revision < revision {
+            if self.revision < self.owed {
                 tokio::task::yield_now().await;
             }
         }

@@ -1,6 +1,13 @@
-//! What the server adds to a registration and a drain that leave it out.
+//! What the server adds to a registration and a drain that leave it out, and what it keeps between picks.
+
+use std::collections::BTreeSet;
 
 use coracle_api::Instant;
+use coracle_app::soon::Soon;
+use coracle_app::{App, service};
+use coracle_recipes::service::{Filter, Strategy, Wish};
+use coracle_server::Config;
+use futures::FutureExt;
 use serde_json::Value;
 
 use crate::client::Client;
@@ -28,4 +35,24 @@ async fn an_instance_without_an_id_gets_one_and_is_drained_for_half_a_minute() {
     let left = moment(&drained, "leaves") - moment(&before, "registered");
     // Behind the registration, on a machine that may be slow.
     assert!((30_000..90_000).contains(&left), "{left} ms");
+}
+
+/// Only the first pick after a change is told of it, and that one may be dropped while it brings the pool up to date.
+#[tokio::test]
+async fn a_pick_that_is_given_up_leaves_no_old_pool_to_the_next() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    let (app, filter) = (App::new(running.server.node().clone(), Config::default()), Filter::default());
+    let wish =
+        Wish { strategy: Strategy::Random, key: "".into(), zone: None, count: 1, exclude: BTreeSet::new() };
+    let pick = || service::pick(&app, "web", &filter, wish.clone(), None);
+    for port in 1..=20 {
+        let instance = format!(r#"{{"address":"10.0.0.7","port":{port}}}"#);
+        client.put("/v1/services/web/instances/a", instance.as_bytes()).await;
+        // Without history the pool is laid out anew, by another thread.
+        assert_eq!(client.post("/v1/maintenance/compact?keep=0", b"").await.status, 200);
+        drop(pick().now_or_never());
+        let Ok(Soon::Now((picked, _))) = pick().await else { panic!("there is one") };
+        assert_eq!(picked.candidates[0].instance.description.port, port);
+    }
 }
