@@ -26,7 +26,7 @@ pub fn patience(dice: &Dice) -> Duration {
 }
 
 /// C12: whatever becomes of its cluster, a node that runs answers by the deadline.
-async fn in_time<T>(subject: &str, caller: Caller, request: impl AsyncFnOnce(Caller) -> T) -> T {
+pub async fn in_time<T>(subject: &str, caller: Caller, request: impl AsyncFnOnce(Caller) -> T) -> T {
     let deadline = caller.received + TIMEOUT;
     let alarm = async {
         sleep_until(deadline).await;

@@ -11,7 +11,7 @@ use coracle_store::command::{OnExpire, OpenSession, Precondition, Put, UpdateSes
 use coracle_store::{Attach, Condition, ContentType, Millis, Revision, Selection};
 use tokio::time::{sleep, timeout};
 
-use super::asking::patience;
+use super::asking::{in_time, patience};
 use super::keys::Folder;
 use crate::client::{Client, Out};
 use crate::scene::Scene;
@@ -81,9 +81,11 @@ async fn renew(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     let progress = dice.chance(0.2).then(|| dice.draw(0..100));
     let guards = Vec::from_iter(dice.chance(0.3).then_some(Condition::Alive(id)));
     let what = format!("renew {id} progress={progress:?} guards={}", guards.len());
+    let name = client.name.clone();
     let request = async move |app, caller| {
         let update = UpdateSession { id, progress, note: None, meta: None };
-        Ok(session::renew(&app, Caller { guards, ..caller }, update, Revision(0)).await?.valid_for)
+        let renew = async |caller| session::renew(&app, caller, update, Revision(0)).await;
+        Ok(in_time(&name, Caller { guards, ..caller }, renew).await?.valid_for)
     };
     let call = client.call(&client.name, what, patience(dice), request).await;
     if call.yes().is_some() {
