@@ -10,7 +10,7 @@ use bytes::Bytes;
 use coracle_store::{Delta, Level, Loader, Program, Store};
 
 use crate::checkpoint::{self, Checkpoint, Checkpointer, Extent, Position, anew};
-use crate::files::{self, Dir};
+use crate::files;
 use crate::network;
 use crate::snapshot::{self, Spool};
 use crate::types::{LogId, SnapshotMeta};
@@ -64,9 +64,7 @@ impl Disk {
         let spool = Spool::open(&data.join("snapshots")).map_err(|error| error.to_string())?;
         let state = data.join("state");
         let files = files::current();
-        files
-            .create_dir_as(&state, Dir::Plain)
-            .map_err(|error| format!("cannot create {}: {error}", state.display()))?;
+        files.create_dir(&state).map_err(|error| format!("cannot create {}: {error}", state.display()))?;
         let reserve = files.space(&state).map_or(0, |disk| (disk.size / RESERVE_PART).min(RESERVE));
         let options = checkpoint::Options { reserve_bytes: reserve, ..checkpoint::Options::default() };
         let (checkpoint, position) = Checkpoint::open(&state, options).map_err(|error| error.to_string())?;

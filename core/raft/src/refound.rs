@@ -14,7 +14,7 @@ use openraft::vote::RaftLeaderId;
 
 use crate::checkpoint::{Extent, Position};
 use crate::disk::Disk;
-use crate::files::{self, Dir, Open};
+use crate::files::{self, Open};
 use crate::identity::Identity;
 use crate::machine::apply_entry;
 use crate::node::StartError;
@@ -131,7 +131,7 @@ fn failed(path: &Path, reason: &dyn std::fmt::Display) -> StartError {
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let files = files::current();
-    files.create_dir_as(to, Dir::Plain)?;
+    files.create_dir(to)?;
     for name in files.list(from)? {
         files.copy_file(&from.join(&name), &to.join(&name))?;
         files.open_as(&to.join(name), Open::Read)?.sync_all()?;

@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::{Error, FORMAT};
-use crate::files::{self, Dir, Open};
+use crate::files::{self, Open};
 
 const CURRENT: &str = "CURRENT";
 const CURRENT_NEW: &str = "CURRENT.new";
@@ -40,7 +40,7 @@ pub(super) enum Found {
 /// Finish or undo what a crash interrupted, and say which database file lives.
 pub(super) fn settle(dir: &Path) -> Result<Found, Error> {
     let files = files::current();
-    files.create_dir_as(dir, Dir::Plain).map_err(Error::io("create directory", dir))?;
+    files.create_dir(dir).map_err(Error::io("create directory", dir))?;
     let current = dir.join(CURRENT);
     let pending = dir.join(CURRENT_NEW);
     let mut states = Vec::new();

@@ -38,14 +38,12 @@ pub enum Open {
     Private,
 }
 
-/// How a directory is created.
+/// Who may look into a new directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dir {
     Plain,
     /// For its owner alone.
     Private,
-    /// With a sync of each directory that gets a new name.
-    Durable,
 }
 
 /// Bytes of a disk.
@@ -58,7 +56,7 @@ pub struct Space {
 /// Directories and the names in them. Errors are those of the operating system. A name is durable only after [`Files::sync_dir`] on its directory.
 #[expect(clippy::missing_errors_doc, reason = "each call fails as the system call of its name does")]
 pub trait Files: Debug + Send + Sync + 'static {
-    /// Create a directory and its parents; no error if it is there already.
+    /// Create a directory and its parents, durably; no error if it is there already.
     fn create_dir_as(&self, dir: &Path, how: Dir) -> io::Result<()>;
     /// Names in a directory, sorted. `NotFound` if there is no such directory.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
@@ -82,9 +80,9 @@ pub trait Files: Debug + Send + Sync + 'static {
     /// The disk that a directory is on. Some file systems do not say.
     fn space(&self, dir: &Path) -> Option<Space>;
 
-    /// Create a directory and its parents, durably.
+    /// Create a plain directory.
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.create_dir_as(dir, Dir::Durable)
+        self.create_dir_as(dir, Dir::Plain)
     }
     /// Open an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {

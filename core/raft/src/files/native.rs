@@ -19,15 +19,18 @@ pub struct Native;
 
 impl Files for Native {
     fn create_dir_as(&self, dir: &Path, how: Dir) -> io::Result<()> {
-        let to_sync: Vec<&Path> =
-            dir.ancestors().take_while(|dir| how == Dir::Durable && !dir.exists()).collect();
+        let to_sync: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
         fs::DirBuilder::new()
             .recursive(true)
             .mode(if how == Dir::Private { 0o700 } else { 0o777 })
             .create(dir)?;
         for parent in to_sync.iter().filter_map(|dir| dir.parent()) {
             let here = parent.as_os_str().is_empty();
-            self.sync_dir(if here { Path::new(".") } else { parent })?;
+            match self.sync_dir(if here { Path::new(".") } else { parent }) {
+                // A directory may let somebody write who may not read it, and so cannot sync it.
+                Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {}
+                synced => synced?,
+            }
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ pub use self::format::FORMAT;
 pub use self::incoming::Incoming;
 use self::reader::Reader;
 use crate::checkpoint::{Checkpoint, Error, Position, Staged, name};
-use crate::files::{self, Dir, Files, Reading};
+use crate::files::{self, Files, Reading};
 use crate::types::{LogId, SnapshotMeta};
 
 /// Longest piece that [`SnapshotFile::pieces`] gives, in bytes.
@@ -151,7 +151,7 @@ impl Spool {
     /// [`Error::Io`].
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let files = files::current();
-        files.create_dir_as(dir, Dir::Plain).map_err(Error::io("create directory", dir))?;
+        files.create_dir(dir).map_err(Error::io("create directory", dir))?;
         for name in files.list(dir).map_err(Error::io("list", dir))? {
             let path = dir.join(name);
             if path.extension().is_some_and(|extension| extension == EXTENSION) {
