@@ -7,6 +7,7 @@ mod network;
 mod process;
 
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -36,6 +37,7 @@ pub const ALL: &[Kind] = kinds! {
     network::isolation,
     network::one_way_cut,
     network::partition,
+    network::unrest,
     network::reset,
     network::slow_callers,
     process::kill,
@@ -43,6 +45,7 @@ pub const ALL: &[Kind] = kinds! {
     process::pause,
     process::power_cut,
     process::blackout,
+    process::absence,
     process::clock_jump,
     process::upgrade,
     disk::torn_write,
@@ -63,17 +66,29 @@ pub struct Blow {
     pub cluster: Rc<Cluster>,
     pub dice: Dice,
     pub lasts: Duration,
+    /// Whom it hits, if that is not left to the dice.
+    pub aim: Option<Rc<Machine>>,
 }
 
 impl Blow {
-    /// Half the time the leader.
+    /// The leader more often than any other.
     fn victim(&self) -> Rc<Machine> {
         let (hits_leader, anybody) = (self.dice.chance(0.4), self.dice.pick(&self.cluster.machines()));
-        self.cluster.leader().filter(|_| hits_leader).unwrap_or(anybody)
+        self.aim.clone().or_else(|| self.cluster.leader().filter(|_| hits_leader)).unwrap_or(anybody)
     }
 
     fn others(&self, than: &Rc<Machine>) -> Vec<Rc<Machine>> {
         self.cluster.machines().into_iter().filter(|other| !Rc::ptr_eq(other, than)).collect()
+    }
+
+    /// A part of this fault that lasts for some milliseconds.
+    fn part(&self, lasts: RangeInclusive<u64>) -> Self {
+        Self {
+            cluster: self.cluster.clone(),
+            dice: Dice::new(self.dice.any()),
+            lasts: self.dice.millis(lasts),
+            aim: None,
+        }
     }
 
     /// Tell what is so from now on, and wait until it is over.

@@ -64,19 +64,20 @@ async fn course(cluster: Rc<Cluster>) -> Verdict {
         cluster.world.scheduler.spawn(None, task);
         ended
     };
-    let (watched, founded) = (cluster.clone(), cluster.clone());
+    let watched = cluster.clone();
     let _leaders = beside(async move { watched.has_one_leader_a_term().await }.boxed_local());
     let loads =
         cluster.plan.loads.iter().map(|load| beside((load.run)(Scene::new(cluster.clone(), load.name))));
     let loads = join_all(loads);
 
     let first_fault = cluster.plan.faults.first().map_or(PATIENCE, |fault| fault.at);
-    if let Ok(whole) = timeout(first_fault, founded.recovers()).await {
+    if let Ok(whole) = timeout(first_fault, cluster.recovers()).await {
         whole?;
         cluster.weather.clear_up();
     }
     let faults = cluster.plan.faults.iter().cloned().map(|fault| {
-        let blow = Blow { cluster: cluster.clone(), dice: Dice::new(fault.seed), lasts: fault.lasts };
+        let blow =
+            Blow { cluster: cluster.clone(), dice: Dice::new(fault.seed), lasts: fault.lasts, aim: None };
         let strike = async move {
             sleep(fault.at.saturating_sub(story::now())).await;
             blow.cluster.weather.cloud_over();

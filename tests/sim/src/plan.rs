@@ -110,9 +110,9 @@ impl Plan {
             setup: Setup {
                 network_millis: dice.pick(&[0, 1, 3, 15]),
                 disk_millis: dice.pick(&[1, 4, 20]),
-                checkpoint_interval: Duration::from_millis(dice.pick(&[500, 1500, 4000, 30_000])),
+                checkpoint_interval: Duration::from_millis(dice.pick(&[400, 1000, 1500, 4000, 30_000])),
                 segment_bytes: dice.pick(&[8 << 10, 32 << 10, 256 << 10]),
-                keep_entries: dice.pick(&[1, 10, 50, 100_000]),
+                keep_entries: dice.pick(&[1, 1, 10, 50, 100_000]),
                 history_count: dice.pick(&[Some(10), Some(100), None]),
             },
             loads: some(&dice, load::ALL.iter(), dice.draw(1..=3), &wishes.loads),

@@ -1,12 +1,13 @@
 //! Faults of disks.
 
 use std::io::ErrorKind;
+use std::path::Path;
 
 use coracle_raft::files::sim::{Loss, Operation};
 use tokio::time::{Instant, timeout};
 
 use super::{Blow, tell};
-use crate::cluster::until;
+use crate::cluster::{DATA, until};
 
 /// The machine dies in the middle of some operation of its disk, and perhaps again while it recovers.
 pub async fn torn_write(blow: &Blow) {
@@ -48,6 +49,10 @@ pub async fn io_error(blow: &Blow) {
 
 pub async fn full_disk(blow: &Blow) {
     let (victim, room) = (blow.victim(), blow.dice.pick(&[0, 8 << 10, 100 << 10, 2 << 20]));
+    // Without room no directory can be begun. One that has been must open all the same.
+    if victim.disk().contents(&Path::new(DATA).join("state/CURRENT")).is_none() {
+        return;
+    }
     victim.disk().set_capacity(Some(victim.disk().used() + room));
     blow.last(format_args!("the disk of {} has {room} bytes left", victim.host.name)).await;
     victim.disk().set_capacity(None);

@@ -1,11 +1,12 @@
 //! Faults of the network.
 
 use std::rc::Rc;
+use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Blow, tell};
-use crate::cluster::Machine;
+use crate::cluster::{Machine, until};
 use crate::world::Harm;
 
 pub const CUT: Harm = Harm::Loss(1.0);
@@ -13,6 +14,11 @@ pub const CUT: Harm = Harm::Loss(1.0);
 impl Blow {
     fn harm(&self, from: &Machine, to: &Machine, harm: Harm) {
         self.cluster.world.network.harm((from.host.address.get(), to.host.address.get()), harm, self.lasts);
+    }
+
+    fn sever(&self, one: &Machine, other: &Machine) {
+        self.harm(one, other, CUT);
+        self.harm(other, one, CUT);
     }
 
     /// All ways to and from a machine.
@@ -57,12 +63,30 @@ pub async fn partition(blow: &Blow) {
     let (machines, mut cut) = (blow.cluster.machines(), Vec::new());
     for (at, one) in machines.iter().enumerate() {
         for other in machines[..at].iter().filter(|_| blow.dice.chance(0.5)) {
-            blow.harm(one, other, CUT);
-            blow.harm(other, one, CUT);
+            blow.sever(one, other);
             cut.push(format!("{}-{}", other.host.name, one.host.name));
         }
     }
     blow.last(format_args!("the links [{}] are cut", cut.join(" "))).await;
+}
+
+/// Leader after leader is cut off from most others as soon as it leads, so that logs end in entries of many terms.
+pub async fn unrest(blow: &Blow) {
+    let mut former = None;
+    for _ in 0..blow.dice.draw(2..=4) {
+        let newest = || blow.cluster.leader().and_then(|leader| Some((leader.status()?.term, leader)));
+        let _ = timeout(Duration::from_secs(3), until(|| newest().map(|(term, _)| term) > former)).await;
+        let Some((term, leader)) = newest() else { break };
+        let (part, mut cut) = (blow.part(1000..=2000), blow.others(&leader));
+        cut.retain(|_| blow.dice.chance(0.8));
+        for other in &cut {
+            part.sever(&leader, other);
+        }
+        let names: Vec<_> = cut.iter().map(|other| &other.host.name).collect();
+        tell(format_args!("{} is cut off from {names:?} for {:?}", leader.host.name, part.lasts));
+        former = Some(term);
+    }
+    sleep(Duration::from_secs(2)).await;
 }
 
 pub async fn reset(blow: &Blow) {

@@ -2,12 +2,14 @@
 
 use std::rc::Rc;
 
+use coracle_app::App;
+use coracle_raft::Node;
 use coracle_raft::files::sim::Loss;
 use coracle_store::Level;
 use futures::future::{join, join_all};
 
 use super::network::CUT;
-use super::{Blow, tell};
+use super::{Blow, disk, tell};
 use crate::cluster::Machine;
 
 impl Blow {
@@ -48,6 +50,31 @@ pub async fn power_cut(blow: &Blow) {
 /// Of all machines at once.
 pub async fn blackout(blow: &Blow) {
     join_all(blow.cluster.machines().iter().map(|machine| blow.unplug(machine))).await;
+}
+
+/// A member falls behind and needs a snapshot, and more goes wrong as it gets one.
+///
+/// A leader keeps the log for a member that it has heard lately, and followers do not: so another one is made to lead.
+pub async fn absence(blow: &Blow) {
+    let victim = blow.victim();
+    let lead_anew = async {
+        blow.dice.rest(1700..=2000).await;
+        let Some(leader) = blow.cluster.leader() else { return };
+        tell(format_args!("{} is asked to let another lead", leader.host.name));
+        let _ =
+            leader.operate(async |node: Node, app: App| node.let_another_lead(app.deadline()).await).await;
+    };
+    join(blow.part(2000..=3000).keep_down(&victim, "is killed"), lead_anew).await;
+    blow.dice.rest(0..=600).await;
+    let next = Blow { aim: blow.dice.chance(0.8).then_some(victim), ..blow.part(100..=1500) };
+    match blow.dice.draw(0..8) {
+        0 | 1 => disk::torn_write(&next).await,
+        2 => disk::io_error(&next).await,
+        3 => disk::full_disk(&next).await,
+        4 => disk::stalled_disk(&next).await,
+        5 => power_cut(&next).await,
+        _ => {}
+    }
 }
 
 /// One wall clock at a time, and not that of a cluster's only node: log time follows a majority of them.

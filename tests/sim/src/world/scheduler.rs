@@ -25,6 +25,8 @@ const STEPS_MAX: u32 = 100_000;
 /// See the module.
 pub struct Scheduler {
     dice: Dice,
+    /// How often the oldest ready task is taken, and else how often the newest: so some tasks are kept waiting.
+    favours: (f64, f64),
     /// By number; `None` while it runs, and after its end.
     tasks: RefCell<Vec<Option<Task>>>,
     ready: Arc<Ready>,
@@ -59,7 +61,8 @@ impl Wake for Wakes {
 
 impl Scheduler {
     pub fn new(dice: Dice) -> Self {
-        Self { dice, tasks: RefCell::default(), ready: Arc::default() }
+        let favours = dice.pick(&[(0.0, 0.0), (0.0, 0.0), (0.9, 0.0), (0.0, 0.9)]);
+        Self { dice, favours, tasks: RefCell::default(), ready: Arc::default() }
     }
 
     pub fn spawn(&self, process: Option<Rc<Process>>, work: impl Future<Output = ()> + 'static) {
@@ -96,8 +99,13 @@ impl Scheduler {
 
     fn next(&self) -> Option<usize> {
         let mut numbers = self.ready.numbers.lock().unwrap();
-        let count = numbers.len();
-        (count > 0).then(|| numbers.remove(self.dice.draw(0..count)))
+        let place = match numbers.len() {
+            0 => return None,
+            count if count == 1 || self.dice.chance(self.favours.0) => 0,
+            count if self.dice.chance(self.favours.1) => count - 1,
+            count => self.dice.draw(0..count),
+        };
+        Some(numbers.remove(place))
     }
 
     fn step(&self, number: usize) {
