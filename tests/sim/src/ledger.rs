@@ -7,7 +7,7 @@ mod past;
 use std::sync::Arc;
 
 use coracle_raft::types::{self, EntryPayload, Membership};
-use coracle_store::{Change, Command, Level, Reply, Revision, Store, Timestamp};
+use coracle_store::{Action, Change, Command, Level, Operation, Reply, Revision, Store, Timestamp};
 
 use crate::story::{self, Time};
 use crate::verdict::{Verdict, ensure};
@@ -38,6 +38,19 @@ pub struct Entry {
     pub compacted: Revision,
     hash: u128,
     payload: EntryPayload,
+}
+
+impl Entry {
+    /// What it asks of a recipe, by itself or as a step of a claim.
+    pub fn operation(&self) -> Option<coracle_recipes::Operation> {
+        let operation = match &self.command.as_ref()?.action {
+            Action::One(operation) => operation,
+            Action::Claim(claiming) => claiming.operation.as_ref()?,
+            _ => return None,
+        };
+        let Operation::Program(bytes) = operation else { return None };
+        coracle_recipes::Operation::decode(bytes).ok()
+    }
 }
 
 impl Ledger {

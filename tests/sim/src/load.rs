@@ -4,8 +4,16 @@
 //! they were told with a plain model and with the ledger. Loads share a cluster and no names.
 
 mod asking;
+mod barriers;
+mod claims;
 mod counters;
+mod elections;
+mod groups;
 mod keys;
+mod latches;
+mod lines;
+mod locks;
+mod semaphores;
 mod services;
 mod sessions;
 mod watches;
@@ -38,6 +46,12 @@ pub const ALL: &[Load] = loads! {
     services,
 
     // Claims and meetings.
+    locks,
+    semaphores,
+    elections,
+    barriers,
+    latches,
+    groups,
 
     // Messages.
 };

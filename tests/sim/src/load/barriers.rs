@@ -1,0 +1,155 @@
+//! A cyclic or a double barrier: nobody passes too early (B1), and then all do (B2).
+//!
+//! Each visit comes under an id of its own. Its token is the generation.
+
+use std::cell::RefCell;
+
+use coracle_api::Code;
+use coracle_app::claim::claimant;
+use coracle_app::{Caller, Fact, Fault, barrier};
+use coracle_recipes::barrier::{Config, Create, Kind::Cyclic, Kind::Double, Operation::Enter};
+use coracle_recipes::{Operation, describe};
+use coracle_store::{Millis, Revision};
+
+use super::claims::{self, Kind, PATIENCE, Proof, Rules, Serving, Stay, Visit, Wish};
+use crate::client::{Client, awaited};
+use crate::ledger::Ledger;
+use crate::scene::Scene;
+use crate::story::Time;
+use crate::verdict::{Verdict, ensure};
+
+const NAME: &str = "barrier";
+
+struct Barrier {
+    rules: Rules,
+    /// When somebody was told that all of a generation are out.
+    emptied: RefCell<Vec<(Time, u64)>>,
+}
+
+pub async fn run(scene: Scene) -> Verdict {
+    let (dice, host) = (&scene.dice, scene.client("host"));
+    let kind = dice.pick(&[Cyclic, Double]);
+    let timeout = (kind == Cyclic && dice.chance(0.5)).then(|| Millis(dice.draw(200..=2000)));
+    let config =
+        Config { kind, parties: dice.draw(2..=3), exact: kind == Double && dice.chance(0.5), timeout };
+    let create = async move |app, caller| {
+        let create = Create { barrier: NAME.into(), config, members: Vec::new(), ttl: None };
+        barrier::create(&app, caller, create).await.map(drop)
+    };
+    while host.insist(NAME, format!("create {config:?}"), PATIENCE, create).await.yes().is_none() {}
+
+    let rules = Rules { subject: NAME, lasts: kind == Double, told: "B1", sure: "B2", prompt: "B2" };
+    let barrier = Barrier { rules, emptied: RefCell::default() };
+    let visits = claims::visits(&scene, &barrier).await?;
+    let ledger = scene.ledger();
+    let mut stays = claims::stays(&ledger, NAME);
+    meet(&scene, &ledger, config, &mut stays)?;
+    visits.iter().try_for_each(|visit| counts_as_told(visit, config, &stays))?;
+    for (at, generation) in barrier.emptied.take() {
+        for stay in stays.iter().filter(|stay| stay.token.0 == generation) {
+            ensure!(stay.end() <= at, "B2", NAME, "all are said to be out at {at:?}, before {stay} is");
+        }
+        scene.count("barriers: told that all are out");
+    }
+    claims::are_kept(&scene, &barrier.rules, &visits, &stays)
+}
+
+/// Go through the generations, and note in each stay in which one it passed.
+fn meet<'a>(scene: &Scene, ledger: &'a Ledger, config: Config, stays: &mut Vec<Stay<'a>>) -> Verdict {
+    let mut generation = Revision(0);
+    for (entry, change) in ledger.changes() {
+        let told: Vec<_> = change.events.iter().filter_map(describe).filter(|it| it.name == NAME).collect();
+        if told.is_empty() {
+            continue;
+        }
+        let has = |op| told.iter().any(|it| it.op == op && it.item.is_none());
+        let (at, before) = (entry.revision, Revision(entry.revision.0 - 1));
+        if has("created") {
+            generation = at;
+        }
+        if has("finished") || has("broken") {
+            generation = generation.next();
+        }
+        if has("tripped") {
+            // The last to come leaves no key behind.
+            if let Some(Operation::Barrier(Enter(last))) = entry.operation() {
+                let stay = Stay::new(NAME.into(), Some(last.id.into()), claimant(&last.attach), entry);
+                stays.push(Stay { ended: Some(entry), ..stay });
+            }
+            for stay in stays.iter_mut().filter(|stay| stay.ended.is_some_and(|end| end.revision == at)) {
+                stay.granted = Some(entry);
+            }
+        }
+        stays.iter_mut().filter(|stay| stay.is_granted_at(at)).for_each(|stay| stay.token = generation);
+
+        let count = |is: &dyn Fn(&Stay) -> bool| stays.iter().filter(|stay| is(stay)).count() as u64;
+        let (pass, wait) = (count(&|it| it.is_granted_at(at)), count(&|it| it.waits(at)));
+        let (inside, parties, when) = (count(&|it| it.holds(at)), config.parties, entry.at);
+        let are_late = count(&|it| it.holds(before)) > 0 && !has("finished");
+        if pass > 0 {
+            ensure!(are_late || pass >= parties, "B1", NAME, "at {when:?} only {pass} of {parties} pass");
+            let takes_more = config.kind == Double && !config.exact;
+            ensure!(takes_more || (pass == parties && !are_late), "B2", NAME, "at {when:?} too many pass");
+            scene.count(if are_late { "barriers: came in late" } else { "barriers: meetings" });
+        }
+        let may_wait = if inside + pass > 0 { config.exact } else { wait < parties && !has("broken") };
+        ensure!(wait == 0 || may_wait, "B2", NAME, "at {when:?} {wait} are left waiting");
+        if has("tripped") {
+            generation = generation.next();
+        }
+    }
+    Ok(())
+}
+
+/// Who is told no was not counted, and a retry does not count again.
+fn counts_as_told(visit: &Visit<()>, config: Config, stays: &[Stay]) -> Verdict {
+    let refusals: Vec<_> = visit.requests.iter().filter_map(|request| Some(request.refusal()?.1)).collect();
+    let is_known_again = visit.manner.key.is_some() || visit.manner.is_named();
+    for (n, stay) in stays.iter().filter(|stay| stay.granted.is_some() && visit.means(stay)).enumerate() {
+        let is_broken = |fault: &&Fault| {
+            fault.code == Code::BarrierBroken
+                && fault.facts.contains(&("generation", stay.token.into()))
+                && !fault.facts.contains(&("reason", Fact::from("forgotten")))
+        };
+        ensure!(!refusals.iter().any(is_broken), "B2", NAME, "{stay} is told that its generation broke");
+        let is_refused =
+            refusals.iter().filter(|it| it.code == Code::BarrierWaiting).count() == visit.requests.len();
+        ensure!(!is_refused, "B1", NAME, "{stay} counts, and is told that not all have come");
+        ensure!(n == 0 || config.kind == Double || !is_known_again, "B1", NAME, "{stay} has passed before");
+    }
+    Ok(())
+}
+
+impl Kind for Barrier {
+    type Terms = ();
+
+    fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    fn wish(&self, client: &Client) -> Wish<()> {
+        Wish { names: &[NAME], id: Some(format!("{:x}", client.dice.any())), terms: () }
+    }
+
+    async fn serve(wish: Wish<()>, serving: Serving) -> Result<(), Fault> {
+        let (id, attach) = (wish.id.map(Into::into), serving.patience.attach.clone());
+        let entering = barrier::Entering::new(NAME.into(), id, attach, serving.waits, None)?;
+        serving.claim(entering, |entered| Ok((entered.session, Revision(entered.passed?.generation)))).await
+    }
+
+    async fn give_back(&self, client: &Client, wish: &Wish<()>, proof: Proof) {
+        let (id, wait) = (wish.id.as_deref().map(Box::from), client.dice.millis(0..=600));
+        let leave = async move |app, caller| {
+            let generation = proof.token.map(|token| token.0);
+            let leaving = barrier::leaving(NAME.into(), id.clone(), Some(proof.session), generation)?;
+            let left =
+                barrier::leave(&app, Caller { claim: proof.claim, ..caller }, leaving, wait.into()).await?;
+            Ok(awaited(left).await?.outcome)
+        };
+        let call = client.insist(NAME, format!("leave with {proof}"), wait + PATIENCE, leave).await;
+        if let Some(generation) = call.yes().filter(|left| left.all_are_out).and_then(|left| left.generation)
+        {
+            self.emptied.borrow_mut().push((call.answered, generation));
+        }
+    }
+}

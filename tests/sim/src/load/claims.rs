@@ -1,0 +1,153 @@
+//! What the loads of locks, semaphores, elections, barriers and groups share: callers that claim something.
+//!
+//! A [`Visit`] is one claim as its caller lived it: asked for in some manner, perhaps granted, given back or left behind. A
+//! [`Stay`] is what the log has of it. `promises` compares the two; who is granted when is for each load to judge.
+
+mod promises;
+mod request;
+mod stay;
+mod visit;
+
+use std::fmt::{self, Debug};
+use std::time::Duration;
+
+use coracle_app::{App, Fault, session};
+use coracle_store::command::{OpenSession, UpdateSession};
+use coracle_store::{ClaimId, Millis, Revision, SessionId};
+use futures::future::join_all;
+use tokio::time::sleep;
+
+pub use promises::{Rules, are_kept};
+pub use request::Serving;
+pub use stay::{Stay, stays};
+pub use visit::Visit;
+
+use crate::client::Client;
+use crate::scene::Scene;
+use crate::story;
+use crate::verdict::{Violation, ensure};
+
+/// For a call that does not wait.
+pub const PATIENCE: Duration = Duration::from_millis(700);
+/// In a whole cluster, who waits is told within this time.
+pub const PROMPT: Duration = Duration::from_secs(1);
+/// The longest ttl, in milliseconds.
+const TTL: u64 = 3000;
+
+/// A kind of thing to claim.
+pub trait Kind {
+    /// What is asked for beside names, such as the mode of a lock.
+    type Terms: Clone + Debug + 'static;
+
+    /// Whether a claim can wait.
+    const HAS_LINE: bool = true;
+
+    fn rules(&self) -> &Rules;
+
+    fn wish(&self, client: &Client) -> Wish<Self::Terms>;
+
+    /// Serve one request, inside a node.
+    async fn serve(wish: Wish<Self::Terms>, serving: Serving) -> Result<(), Fault>;
+
+    /// What the caller does with its grant.
+    async fn work(&self, client: &Client, _: &Wish<Self::Terms>, _: Proof) {
+        client.dice.rest(0..=500).await;
+    }
+
+    /// Insist on the end of the claim, granted or not.
+    async fn give_back(&self, client: &Client, wish: &Wish<Self::Terms>, proof: Proof);
+}
+
+/// What a caller wants.
+#[derive(Debug, Clone)]
+pub struct Wish<T> {
+    /// Several of locks that are taken together.
+    pub names: &'static [&'static str],
+    /// Who comes, to a barrier or a group.
+    pub id: Option<String>,
+    pub terms: T,
+}
+
+/// How a caller says which claim it means.
+#[derive(Clone, Copy)]
+pub struct Proof {
+    pub session: SessionId,
+    pub claim: ClaimId,
+    /// `None` if it knows of no grant.
+    pub token: Option<Revision>,
+}
+
+impl fmt::Display for Proof {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "session={}", self.session)?;
+        if self.claim != ClaimId::UNNAMED {
+            write!(f, " claim={:x}", self.claim.0)?;
+        }
+        self.token.map_or(Ok(()), |token| write!(f, " token={token}"))
+    }
+}
+
+/// Run the callers, and wait until what they have left behind is gone.
+pub async fn visits<K: Kind>(scene: &Scene, kind: &K) -> Result<Vec<Visit<K::Terms>>, Violation> {
+    let Rules { subject, prompt, .. } = kind.rules();
+    let caller = async |client| {
+        let mut visits = Vec::new();
+        while scene.goes_on() {
+            visits.extend(program(scene, kind, &client).await);
+        }
+        visits
+    };
+    let visits = scene.callers(subject, 3..=5, caller).await;
+    let deadline = story::now() + Duration::from_millis(TTL + 3000);
+    loop {
+        let left = stays(&scene.ledger(), subject).iter().find(|it| it.ended.is_none()).map(Stay::to_string);
+        let Some(stay) = left else { return Ok(visits.into_iter().flatten().collect()) };
+        ensure!(story::now() < deadline, prompt, subject, "{stay} outlives its caller by the ttl and 3 s");
+        sleep(Duration::from_millis(500)).await;
+    }
+}
+
+/// One run of a caller's program: a visit without a session, or several in a session that it renews meanwhile.
+async fn program<K: Kind>(scene: &Scene, kind: &K, client: &Client) -> Vec<Visit<K::Terms>> {
+    let (dice, subject) = (&client.dice, kind.rules().subject);
+    if dice.chance(0.75) {
+        return vec![Visit::pay(scene, kind, client, None).await];
+    }
+    let (id, ttl) = (SessionId(dice.any() >> 1), dice.draw(1000..=TTL));
+    let open = async move |app: App, caller| {
+        session::open(&app, caller, OpenSession::new(id, Millis(ttl))).await.map(|_| app.knows_claims())
+    };
+    let opened = client.insist(subject, format!("open {id} for {ttl}ms"), PATIENCE, open).await;
+    let Some(knows_claims) = opened.yes() else { return Vec::new() };
+    // Only by names can two tasks share a session.
+    let has_names = *knows_claims && dice.chance(0.6);
+    let task = async |_| {
+        let mut visits = Vec::new();
+        while scene.goes_on() && visits.len() < 3 {
+            let claim = if has_names { ClaimId(dice.any()) } else { ClaimId::UNNAMED };
+            visits.push(Visit::pay(scene, kind, client, Some((id, claim))).await);
+        }
+        visits
+    };
+    let visits = tokio::select! {
+        biased;
+        visits = join_all((0..=u8::from(has_names)).map(task)) => visits,
+        never = renew(client, subject, id, ttl) => never,
+    };
+    if dice.chance(0.6) {
+        let close = async move |app, caller| session::close(&app, caller, id).await.map(drop);
+        client.call(subject, format!("close {id}"), PATIENCE, close).await;
+    }
+    visits.into_iter().flatten().collect()
+}
+
+async fn renew(client: &Client, subject: &str, id: SessionId, ttl: u64) -> ! {
+    let renew = async move |app: App, caller| {
+        let update = UpdateSession { id, progress: None, note: None, meta: None };
+        session::renew(&app, caller, update, app.revision()).await.map(|it| it.valid_for)
+    };
+    loop {
+        sleep(Duration::from_millis(ttl / 3)).await;
+        client.call(subject, format!("renew {id}"), PATIENCE, renew).await;
+    }
+}

@@ -1,0 +1,143 @@
+//! What holds of every kind of claim: nodes tell the truth and tell it soon, and a claim lasts exactly while it is wanted.
+
+use std::time::Duration;
+
+use coracle_api::Code;
+use coracle_store::{Action, session};
+
+use super::request::{Request, Word};
+use super::{PROMPT, Stay, Visit};
+use crate::scene::Scene;
+use crate::story::Time;
+use crate::verdict::{Verdict, Violation, ensure};
+
+/// So long a node waits for the retry of a request with a key or a name, before it takes the request back.
+const RETRY_GRACE: Duration = Duration::from_secs(2);
+
+/// What the promises are called for one kind of claim.
+pub struct Rules {
+    /// What the names of its objects begin with.
+    pub subject: &'static str,
+    /// Whether a grant is held afterwards. That of a cyclic barrier is not.
+    pub lasts: bool,
+    /// What is told is in the log.
+    pub told: &'static str,
+    /// It stays so for as long as was said.
+    pub sure: &'static str,
+    /// Nobody waits longer than need be.
+    pub prompt: &'static str,
+}
+
+/// Compare what callers lived with what the log has.
+pub fn are_kept<T>(scene: &Scene, rules: &Rules, visits: &[Visit<T>], stays: &[Stay]) -> Verdict {
+    let mut wanted = vec![Time::ZERO; stays.len()];
+    for visit in visits {
+        let (places, own): (Vec<_>, Vec<_>) =
+            stays.iter().enumerate().filter(|(_, it)| visit.means(it)).unzip();
+        for request in &visit.requests {
+            let case = Case { scene, rules, visit, request, stays: &own };
+            request.heard().iter().try_for_each(|word| case.is_true(word))?;
+            case.is_prompt()?;
+            case.is_rightly_refused()?;
+            let until = case.wants_until();
+            for &at in places.iter().filter(|at| request.sent <= stays[**at].end()) {
+                wanted[at] = until.max(wanted[at]);
+            }
+        }
+    }
+    for (stay, wanted) in stays.iter().zip(wanted).filter(|(stay, _)| !stay.is_gift) {
+        ensure!(stay.end() <= wanted, "A1", rules.subject, "nobody wants {stay} after {wanted:?}");
+    }
+    Ok(())
+}
+
+/// One request, and the stays that it may mean.
+struct Case<'a, T> {
+    scene: &'a Scene,
+    rules: &'a Rules,
+    visit: &'a Visit<T>,
+    request: &'a Request,
+    stays: &'a [&'a Stay<'a>],
+}
+
+impl<T> Case<'_, T> {
+    /// It was so at some time since the request was sent, and stayed so while the caller relied on it.
+    fn is_true(&self, word: &Word) -> Verdict {
+        let Self { rules: Rules { subject, lasts, told, sure, .. }, visit, request, .. } = self;
+        let has_begun = |stay: &Stay| {
+            let since = if word.token.is_some() { stay.granted } else { Some(stay.came) };
+            stay.session == word.session && since.is_some_and(|since| since.at <= word.at)
+        };
+        let hung_up = if visit.manner.ends_on_disconnect() { request.closed.get() } else { Time::MAX };
+        let relied = word.until.min(visit.let_go).min(hung_up);
+        for name in visit.wish.names {
+            let mut stays = self.stays.iter().filter(|stay| stay.name == *name && has_begun(stay));
+            let stay = stays.clone().rfind(|stay| word.token.is_none_or(|token| token == stay.token));
+            // Locks that the session had taken one by one keep their own tokens.
+            let stay = stay.or(stays.next_back().filter(|_| *name != visit.wish.names[0]));
+            let stay =
+                stay.ok_or_else(|| Violation::new(told, subject, format!("{word:?} is not in the log")))?;
+            let Some(end) = stay.ended.filter(|_| *lasts) else { continue };
+            ensure!(request.sent <= end.at, told, subject, "{word:?} is said of {stay}, which was over");
+            // Without askers, the end of one connection ends what another holds. Without a name, a late request of
+            // the session's last claim may give up the place of this one.
+            let is_its_own = if word.token.is_some() { visit.has_askers } else { visit.manner.is_named() };
+            let has_expired = end.command.as_ref().is_some_and(|it| matches!(it.action, Action::Expire(_)));
+            if word.at < relied && !stay.was_taken && (is_its_own || has_expired) {
+                ensure!(relied <= end.at, sure, subject, "{stay} is relied on until {relied:?}, by {word:?}");
+            }
+        }
+        self.scene.count(match word.token {
+            None => "claims: told of a kept place",
+            Some(_) if request.sent > visit.requests[0].sent => "claims: told of a grant by a retry",
+            Some(_) => "claims: told of a grant",
+        });
+        Ok(())
+    }
+
+    fn is_prompt(&self) -> Verdict {
+        let Self { scene, rules: Rules { subject, lasts, prompt, .. }, request, .. } = self;
+        let waited = request.words.borrow().first().map_or(Time::MAX, |it| it.at).min(request.closed.get());
+        for stay in self.stays {
+            let Some(grant) = stay.granted.filter(|grant| request.sent <= grant.at) else { continue };
+            let due = grant.at + PROMPT;
+            if scene.was_quiet(request.sent, due) && (!lasts || due < stay.end()) {
+                ensure!(waited <= due, prompt, subject, "who waits for {stay} is not told until {waited:?}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Who is told that its session has ended gives up all that hangs on it.
+    fn is_rightly_refused(&self) -> Verdict {
+        let refusal = self.request.refusal().filter(|(_, fault)| fault.code == Code::SessionExpired);
+        let Some((id, (at, _))) = self.visit.manner.session.zip(refusal) else { return Ok(()) };
+        let (ledger, key) = (self.scene.ledger(), session::key(id));
+        let mut events = ledger.changes().take_while(|(it, _)| it.at <= at).flat_map(|(_, it)| &it.events);
+        let has_ended = events.any(|event| event.key == key && event.record.is_none());
+        ensure!(has_ended, "S1", self.rules.subject, "{id} is said to have expired at {at:?}, and lives");
+        Ok(())
+    }
+
+    /// Until when something may be there because of this request: "Giving up" in docs/HTTP.md.
+    fn wants_until(&self) -> Time {
+        let Self { scene, visit: Visit { manner, has_askers, let_go, released, .. }, request, .. } = self;
+        let has_spoken = !request.words.borrow().is_empty();
+        let is_answered = request.words.borrow().first().is_some_and(|word| word.at <= *let_go);
+        let released = released.filter(|_| manner.is_named() || is_answered);
+        let refused = request.refusal().map(|(at, _)| at);
+
+        let is_taken_back = match manner.session {
+            Some(_) => !manner.keep,
+            None => has_spoken && manner.ends_on_disconnect(),
+        };
+        let may_retry = manner.session.is_some() && (manner.key.is_some() || manner.is_named());
+        let due = request.closed.get() + PROMPT + if may_retry { RETRY_GRACE } else { Duration::ZERO };
+        let was_dropped = request.end.get().is_none() && scene.was_quiet(request.sent, due);
+        let abandoned = (*has_askers && is_taken_back && was_dropped).then_some(due);
+        if abandoned.is_some() {
+            scene.count("claims: left to the node to take back");
+        }
+        [released, refused, abandoned].into_iter().flatten().min().unwrap_or(Time::MAX)
+    }
+}

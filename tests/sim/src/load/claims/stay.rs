@@ -1,0 +1,101 @@
+//! What the log has of claims: when each came, was granted, and went.
+
+use std::fmt;
+
+use coracle_recipes::{Described, describe};
+use coracle_store::{Cause, Revision, SessionId};
+
+use crate::ledger::{Entry, Ledger};
+use crate::story::Time;
+
+/// The time of one session at one object.
+pub struct Stay<'a> {
+    pub name: String,
+    pub id: Option<String>,
+    pub session: SessionId,
+    pub came: &'a Entry,
+    pub granted: Option<&'a Entry>,
+    /// 0 if it has none.
+    pub token: Revision,
+    pub ended: Option<&'a Entry>,
+    /// It was broken, or another session came under its id.
+    pub was_taken: bool,
+    /// It came by a transfer, unasked.
+    pub is_gift: bool,
+}
+
+/// The stays at all objects whose names begin so, in the order of their coming.
+pub fn stays<'a>(ledger: &'a Ledger, prefix: &str) -> Vec<Stay<'a>> {
+    let mut stays: Vec<Stay> = Vec::new();
+    for (entry, change) in ledger.changes() {
+        // Deletions first: a grant deletes the place and writes the hold, and the stay goes on.
+        let (gone, written): (Vec<_>, Vec<_>) =
+            change.events.iter().partition(|event| event.record.is_none());
+        for event in gone.into_iter().chain(written) {
+            let Some(told) = describe(event).filter(|told| told.name.starts_with(prefix)) else { continue };
+            let Described { name, item: id, op, token, .. } = told;
+            let find = |stays: &[Stay], session| {
+                let is_open = |stay: &Stay| stay.ended.is_none_or(|end| end.revision == entry.revision);
+                stays
+                    .iter()
+                    .rposition(|it| (it.session, &it.name, &it.id) == (session, &name, &id) && is_open(it))
+            };
+            let [before, after] = [&event.previous, &event.record].map(|record| record.as_ref()?.session);
+            if let Some(at) = before.filter(|_| before != after).and_then(|session| find(&stays, session)) {
+                stays[at].ended = Some(entry);
+                stays[at].was_taken = event.cause == Cause::Broken || after.is_some();
+            }
+            let Some(session) = after else { continue };
+            let at = find(&stays, session).unwrap_or_else(|| {
+                stays.push(Stay::new(name, id, session, entry));
+                stays.len() - 1
+            });
+            stays[at].ended = None;
+            if op != "waiting" && stays[at].granted.is_none() {
+                (stays[at].granted, stays[at].token) = (Some(entry), token.unwrap_or_default());
+            }
+        }
+    }
+    stays
+}
+
+impl<'a> Stay<'a> {
+    pub fn new(name: String, id: Option<String>, session: SessionId, came: &'a Entry) -> Self {
+        let (granted, token, ended, was_taken, is_gift) = Default::default();
+        Self { name, id, session, came, granted, token, ended, was_taken, is_gift }
+    }
+
+    pub fn end(&self) -> Time {
+        self.ended.map_or(Time::MAX, |entry| entry.at)
+    }
+
+    /// The revisions at which something happened to it.
+    pub fn turns(&self) -> impl Iterator<Item = Revision> {
+        [Some(self.came), self.granted, self.ended].into_iter().flatten().map(|entry| entry.revision)
+    }
+
+    pub fn is_there(&self, at: Revision) -> bool {
+        self.came.revision <= at && self.ended.is_none_or(|end| at < end.revision)
+    }
+
+    pub fn holds(&self, at: Revision) -> bool {
+        self.is_there(at) && self.granted.is_some_and(|grant| grant.revision <= at)
+    }
+
+    pub fn waits(&self, at: Revision) -> bool {
+        self.is_there(at) && !self.holds(at)
+    }
+
+    pub fn is_granted_at(&self, at: Revision) -> bool {
+        self.granted.is_some_and(|grant| grant.revision == at)
+    }
+}
+
+impl fmt::Display for Stay<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the claim of {} on {} (came {:?}", self.session, self.name, self.came.at)?;
+        self.granted.map_or(Ok(()), |grant| write!(f, ", granted {:?} as {}", grant.at, self.token))?;
+        self.ended.map_or(Ok(()), |end| write!(f, ", ended {:?}", end.at))?;
+        write!(f, ")")
+    }
+}

@@ -1,0 +1,126 @@
+//! One claim as its caller lives it: it asks, gives up, repeats elsewhere, works, and gives back or vanishes.
+
+use std::rc::Rc;
+
+use coracle_store::{ClaimId, Level, SessionId};
+use tokio::time::timeout;
+
+use super::request::{Manner, Request, Word};
+use super::{Kind, PATIENCE, Proof, Serving, Stay, Wish};
+use crate::client::{Client, Stream};
+use crate::scene::Scene;
+use crate::story::{self, Time};
+
+/// See the module.
+pub struct Visit<T> {
+    pub wish: Wish<T>,
+    pub manner: Manner,
+    /// Whether the log told requests apart when it began. It does from level 3 on.
+    pub has_askers: bool,
+    pub requests: Vec<Rc<Request>>,
+    /// From then on its caller relied on nothing.
+    pub let_go: Time,
+    /// When its release was answered.
+    pub released: Option<Time>,
+}
+
+/// Dropping it hangs up.
+struct Connection<'a>(Stream<'a, Word>, Rc<Request>);
+
+impl Drop for Connection<'_> {
+    fn drop(&mut self) {
+        self.1.closed.set(story::now());
+    }
+}
+
+impl<T: Clone + std::fmt::Debug + 'static> Visit<T> {
+    pub(super) async fn pay<K: Kind<Terms = T>>(
+        scene: &Scene,
+        kind: &K,
+        client: &Client,
+        session: Option<(SessionId, ClaimId)>,
+    ) -> Self {
+        let dice = &client.dice;
+        dice.rest(10..=600).await;
+        let (wish, manner) = (kind.wish(client), Manner::draw(client, session, K::HAS_LINE));
+        let has_askers = scene.ledger().entries.last().is_some_and(|entry| entry.level >= Level::THREE);
+        let mut visit =
+            Self { wish, manner, has_askers, requests: Vec::new(), let_go: Time::MAX, released: None };
+        let (Some(proof), _connection) = visit.ask(kind, client).await else { return visit };
+        if proof.token.is_some() {
+            kind.work(client, &visit.wish, proof).await;
+        }
+        let leaves_it_to_the_node = proof.token.is_none() || visit.manner.ends_on_disconnect();
+        let vanishes = dice.chance(if leaves_it_to_the_node { 0.3 } else { 0.04 });
+        if !vanishes || session.is_some() {
+            visit.let_go = story::now();
+        }
+        if vanishes {
+            client.tell(kind.rules().subject, format_args!("walks away from {proof}"));
+        } else {
+            kind.give_back(client, &visit.wish, proof).await;
+            visit.released = Some(story::now());
+        }
+        visit
+    }
+
+    /// Ask until the caller has had enough. Answers what it knows of its claim, and the connection of the grant.
+    async fn ask<'a, K: Kind<Terms = T>>(
+        &mut self,
+        kind: &K,
+        client: &'a Client,
+    ) -> (Option<Proof>, Option<Connection<'a>>) {
+        let (dice, subject) = (&client.dice, kind.rules().subject);
+        let (mut session, mut open) = (self.manner.session, None);
+        loop {
+            let mut connection = self.connect::<K>(client, subject);
+            let whole = self.manner.wait.as_duration() + PATIENCE;
+            let patience = dice.pick(&[whole, whole, whole, dice.millis(0..=40), dice.millis(0..=800)]);
+            let (word, repeats) = match timeout(patience, connection.0.next()).await {
+                // Also a grant is asked for again: the answer may be lost in a proxy.
+                Ok(Some(Ok(word))) => (Some(word), if word.token.is_some() { 0.2 } else { 0.8 }),
+                Ok(Some(Err(_))) => (None, 0.4),
+                Ok(None) => (None, 0.7),
+                Err(_) => {
+                    client.tell(subject, "gives up");
+                    (None, 0.7)
+                }
+            };
+            session = word.map(|word| word.session).or(session);
+            // The connection of an earlier grant was open until now.
+            drop(std::mem::replace(&mut open, word.and(Some(connection))));
+            if !self.manner.can_repeat() || self.requests.len() == 5 || !dice.chance(repeats) {
+                let (claim, token) = (self.manner.claim, word.and_then(|word| word.token));
+                return (session.map(|session| Proof { session, claim, token }), open);
+            }
+            client.move_on();
+            dice.rest(0..=dice.pick(&[0, 0, 0, 50, 50, 300, 2500])).await;
+        }
+    }
+
+    fn connect<'a, K: Kind<Terms = T>>(&mut self, client: &'a Client, subject: &str) -> Connection<'a> {
+        let session = self.manner.session.unwrap_or_else(|| SessionId(client.dice.any() >> 1));
+        let request = Rc::new(Request::new(session));
+        self.requests.push(request.clone());
+        let (wish, manner, served) = (self.wish.clone(), self.manner.clone(), request.clone());
+        let serve = async move |app, caller, out| {
+            let end = K::serve(wish, Serving::new(app, caller, manner, served.clone(), out)).await;
+            served.end.get_or_init(|| (story::now(), end)).1.clone()
+        };
+        let Self { wish: Wish { names, id, terms }, manner, .. } = self;
+        let what = format!("{} {}", names.join("+"), id.clone().unwrap_or_else(|| format!("{terms:?}")));
+        Connection(
+            client.stream(subject, format_args!("claim {what} session={session} {manner}"), serve),
+            request,
+        )
+    }
+}
+
+impl<T> Visit<T> {
+    /// Whether it asked for what a stay is of, in that session. Other visits may have, too.
+    pub fn means(&self, stay: &Stay) -> bool {
+        self.requests.iter().any(|request| request.session == stay.session)
+            && self.wish.names.contains(&&*stay.name)
+            && self.wish.id == stay.id
+    }
+}

@@ -1,0 +1,140 @@
+//! A group: its members live with their sessions, and all readers see one division of the slots (G1).
+
+use std::collections::BTreeMap;
+
+use coracle_app::{Caller, Fault, group};
+use coracle_recipes::group::{Join, Leave, Seen};
+use coracle_store::{ContentType, Revision, SessionId};
+
+use super::claims::{self, Kind, PATIENCE, Proof, Rules, Serving, Stay, Wish};
+use crate::client::{Client, Told, awaited};
+use crate::scene::Scene;
+use crate::verdict::{Verdict, ensure};
+
+const NAME: &str = "group";
+const SLOTS: u64 = 8;
+
+struct Group;
+
+/// What a reader was shown.
+#[derive(Debug)]
+struct Shown {
+    revision: Revision,
+    seen: Seen,
+    members: BTreeMap<String, SessionId>,
+    /// Each slot with its owner, in order.
+    slots: Vec<(u64, String)>,
+}
+
+pub async fn run(scene: Scene) -> Verdict {
+    let (visits, read) = futures::join!(claims::visits(&scene, &Group), read(&scene));
+    let ledger = scene.ledger();
+    claims::are_kept(&scene, Group.rules(), &visits?, &claims::stays(&ledger, NAME)).and(read)
+}
+
+/// Wait for some members again and again, and judge what was shown.
+async fn read(scene: &Scene) -> Verdict {
+    let (client, mut all) = (scene.client("onlooker"), Vec::new());
+    while scene.goes_on() {
+        let (least, wait, newest) =
+            (client.dice.draw(1..=3), client.dice.millis(0..=1000), scene.ledger().revision());
+        let request = async move |app, caller| {
+            let (found, _) =
+                awaited(group::wait(&app, &caller, NAME, least, wait.into(), Some(SLOTS)).await?).await?;
+            Ok(found.map(|found| Shown::new(found.revision, &found.shown)))
+        };
+        let call = client.call(NAME, format!("wait {wait:?} for {least}"), wait + PATIENCE, request).await;
+        if let Told::Yes(Some(shown)) = call.told {
+            ensure!(newest <= shown.revision, "C3", NAME, "{shown:?} is read after revision {newest}");
+            ensure!(least <= shown.seen.size, "G1", NAME, "who waits for {least} is shown {shown:?}");
+            scene.count("groups: divisions read");
+            all.push(shown);
+        }
+        client.dice.rest(10..=400).await;
+    }
+    let ledger = scene.ledger();
+    let stays = claims::stays(&ledger, NAME);
+    all.iter().try_for_each(|shown| shown.is_true(&stays))?;
+    for (before, after) in all.iter().zip(all.iter().skip(1)) {
+        for ((slot, from), (_, to)) in before.slots.iter().zip(&after.slots).filter(|(was, is)| was != is) {
+            let has_to = !after.members.contains_key(from) || !before.members.contains_key(to);
+            ensure!(has_to, "G1", NAME, "slot {slot} moves between two who stay: {before:?}, {after:?}");
+        }
+    }
+    Ok(())
+}
+
+impl Shown {
+    fn new(revision: Revision, group: &group::Group) -> Self {
+        let members = group.members.iter();
+        let mut slots: Vec<_> = members
+            .clone()
+            .flat_map(|it| it.slots.iter().flatten().map(|slot| (*slot, it.id.clone())))
+            .collect();
+        slots.sort();
+        Self {
+            revision,
+            seen: group.seen,
+            members: members.map(|it| (it.id.clone(), it.session)).collect(),
+            slots,
+        }
+    }
+
+    fn is_true(&self, stays: &[Stay]) -> Verdict {
+        let there = stays.iter().filter(|stay| stay.is_there(self.revision));
+        let members: BTreeMap<_, _> =
+            there.filter_map(|stay| Some((stay.id.clone()?, stay.session))).collect();
+        let view = stays.iter().flat_map(Stay::turns).filter(|turn| *turn <= self.revision).max();
+        let seen = Seen { size: members.len() as u64, view: view.unwrap_or_default() };
+        ensure!(
+            (&members, seen) == (&self.members, self.seen),
+            "G1",
+            NAME,
+            "{self:?} was {seen:?} of {members:?}"
+        );
+        let is_divided = self.slots.iter().map(|(slot, _)| *slot).eq(0..SLOTS);
+        ensure!(is_divided, "G1", NAME, "not each slot has one owner in {self:?}");
+        Ok(())
+    }
+}
+
+impl Kind for Group {
+    type Terms = ();
+
+    const HAS_LINE: bool = false;
+
+    fn rules(&self) -> &Rules {
+        &Rules { subject: NAME, lasts: true, told: "G1", sure: "G1", prompt: "G1" }
+    }
+
+    fn wish(&self, client: &Client) -> Wish<()> {
+        Wish { names: &[NAME], id: Some(client.name.clone()), terms: () }
+    }
+
+    async fn serve(wish: Wish<()>, serving: Serving) -> Result<(), Fault> {
+        let Serving { app, caller, patience, received, .. } = &serving;
+        let join = Join {
+            group: NAME.into(),
+            id: wish.id.unwrap_or_default().into(),
+            attach: patience.attach.clone(),
+            payload: b"here"[..].into(),
+            content_type: ContentType::Text,
+            progress: None,
+        };
+        let session = group::join(app, caller.clone(), join).await?.outcome.session;
+        let valid_for = app.first_validity(patience.private, session, caller.received).await;
+        serving.say(session, Some(Revision(0)), *received + valid_for.as_duration());
+        Ok(())
+    }
+
+    async fn give_back(&self, client: &Client, _: &Wish<()>, proof: Proof) {
+        let leave =
+            Leave { group: NAME.into(), id: client.name.as_str().into(), session: Some(proof.session) };
+        let request = async move |app, caller| {
+            group::leave(&app, Caller { claim: proof.claim, ..caller }, leave.clone())
+                .await
+                .map(|it| it.outcome)
+        };
+        client.insist(NAME, format!("leave with {proof}"), PATIENCE, request).await;
+    }
+}

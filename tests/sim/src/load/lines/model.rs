@@ -1,0 +1,187 @@
+//! A line before so many units: its head is granted as soon as it fits, and nobody else is.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use coracle_recipes::Operation::{Election, Fence, Lock, Semaphore};
+use coracle_recipes::lock::Mode;
+use coracle_recipes::{Condition, election, fence, lock, semaphore};
+use coracle_store::{Level, Refusal, Revision, SessionId};
+
+use super::{PERMITS, Terms};
+use crate::ledger::Entry;
+use crate::load::claims::{Rules, Stay, Visit};
+use crate::scene::Scene;
+use crate::verdict::{Verdict, Violation, ensure};
+
+/// What each object has. A reader takes one of them, and there are never so many readers.
+const UNITS: u64 = 1000 * PERMITS;
+
+/// A stay, and what it asked for.
+struct Claim<'a> {
+    stay: &'a Stay<'a>,
+    terms: Terms,
+}
+
+impl Claim<'_> {
+    fn units(&self) -> u64 {
+        match self.terms {
+            Terms::Lock(Mode::Shared) => 1,
+            Terms::Permits(permits) => permits * UNITS / PERMITS,
+            Terms::Lock(Mode::Exclusive) | Terms::Priority(_) => UNITS,
+        }
+    }
+
+    /// The least is the head of the line.
+    fn rank(&self) -> (Reverse<u8>, Revision) {
+        (
+            Reverse(if let Terms::Priority(priority) = self.terms { priority } else { 0 }),
+            self.stay.came.revision,
+        )
+    }
+}
+
+pub fn check(scene: &Scene, rules: &Rules, stays: &[Stay], visits: &[Visit<Terms>]) -> Verdict {
+    let Rules { subject, told, .. } = rules;
+    let mut claims: Vec<Claim> = Vec::new();
+    for stay in stays {
+        let given = |by| claims.iter().rfind(|it| it.stay.session == by && it.stay.name == stay.name);
+        let terms = asked(stay.came).or_else(|| Some(given(giver(stay.came)?)?.terms));
+        let terms = terms.ok_or_else(|| Violation::new(told, subject, format!("nobody asked for {stay}")))?;
+        claims.push(Claim { stay, terms });
+        scene.count(match stay.granted {
+            None => "lines: left without a grant",
+            Some(grant) if giver(grant).is_some() => "lines: granted by a transfer",
+            Some(grant) if grant.revision == stay.came.revision => "lines: granted at once",
+            Some(_) => "lines: granted after a wait",
+        });
+    }
+    for at in stays.iter().flat_map(Stay::turns).collect::<BTreeSet<_>>() {
+        is_in_order(rules, &claims.iter().filter(|claim| claim.stay.is_there(at)).collect::<Vec<_>>(), at)?;
+    }
+    for visit in visits.iter().filter(|visit| visit.has_askers) {
+        let wished = visit.wish.terms;
+        for Claim { stay, terms } in claims.iter().filter(|it| it.terms != wished && visit.means(it.stay)) {
+            let is_told =
+                visit.requests.iter().flat_map(|it| it.heard()).any(|it| it.token == Some(stay.token));
+            ensure!(!is_told, told, subject, "who asks for {wished:?} is granted {stay}, which is {terms:?}");
+        }
+    }
+    tokens_rise(subject, stays)?;
+    tokens_fence(scene, subject, stays)
+}
+
+/// Of the claims that are there at a revision.
+fn is_in_order(Rules { subject, prompt, .. }: &Rules, claims: &[&Claim], at: Revision) -> Verdict {
+    let used = |name: &str| -> u64 {
+        claims.iter().filter(|it| it.stay.name == name && it.stay.holds(at)).map(|it| it.units()).sum()
+    };
+    let is_first = |claim: &Claim| {
+        let mut line = claims.iter().filter(|it| it.stay.name == claim.stay.name && it.stay.waits(at));
+        line.all(|other| claim.rank() <= other.rank())
+    };
+    for claim @ Claim { stay, .. } in claims {
+        // On several locks at once, or it alone.
+        let mut parts = claims.iter().filter(|part| part.stay.came.revision == stay.came.revision);
+        if stay.waits(at) {
+            let is_due = parts.all(|part| is_first(part) && used(&part.stay.name) + part.units() <= UNITS);
+            ensure!(!is_due, prompt, subject, "at revision {at} {stay} waits, and nobody is in its way");
+        } else if stay.is_granted_at(at) {
+            ensure!(used(&stay.name) <= UNITS, "L2", subject, "there is no room for {stay}");
+            ensure!(
+                parts.all(|it| it.stay.holds(at)),
+                "L2",
+                subject,
+                "{stay} is granted without its other locks"
+            );
+            let is_transfer = stay.granted.and_then(giver).is_some();
+            ensure!(is_first(claim) || is_transfer, "L7", subject, "{stay} jumps the line");
+        }
+    }
+    Ok(())
+}
+
+fn tokens_rise(subject: &str, stays: &[Stay]) -> Verdict {
+    let mut grants: Vec<_> = stays.iter().filter_map(|stay| Some((stay.granted?, stay))).collect();
+    grants.sort_by_key(|(entry, stay)| (entry.revision, stay.token));
+    for ((before, former), (entry, stay)) in grants.iter().zip(grants.iter().skip(1)) {
+        // Locks that are taken together have one token. At level 1 all grants of an entry have.
+        let is_one = former.came.revision == stay.came.revision
+            || (before.revision == entry.revision && entry.level < Level::TWO);
+        ensure!(former.token < stay.token || is_one, "L1", subject, "{stay} follows {former}");
+    }
+    Ok(())
+}
+
+/// An entry that shows a token does something if that is good, and is refused if not.
+fn tokens_fence(scene: &Scene, subject: &str, stays: &[Stay]) -> Verdict {
+    let mut fences = BTreeMap::new();
+    for entry in scene.ledger().entries.iter().filter(|entry| !entry.reply.replayed) {
+        let Some((rule, name, session, token)) = shown(entry).filter(|it| it.1.starts_with(subject)) else {
+            continue;
+        };
+        let is_refused = matches!(entry.reply.result, Err(Refusal::Program(_)));
+        let (is_good, is_done) = if let Some(Fence(_)) = entry.operation() {
+            let greatest: &mut Revision = fences.entry(name.clone()).or_default();
+            *greatest = token.max(*greatest);
+            (token == *greatest, entry.reply.result.is_ok())
+        } else {
+            let before = Revision(entry.revision.0 - u64::from(entry.change.is_some()));
+            let mut holds =
+                stays.iter().filter(|it| it.token == token && *it.name == *name && it.holds(before));
+            (holds.any(|hold| session.is_none_or(|session| session == hold.session)), entry.change.is_some())
+        };
+        let at = entry.at;
+        ensure!(is_good || !is_done, rule, subject, "at {at:?} the stale token {token} is taken for {name}");
+        ensure!(
+            !is_good || !is_refused,
+            rule,
+            subject,
+            "at {at:?} the good token {token} is refused for {name}"
+        );
+        scene.count(if is_good { "lines: good tokens shown" } else { "lines: stale tokens shown" });
+    }
+    Ok(())
+}
+
+/// The token that an entry shows: by which rule, for which object, and as which session if it names one.
+fn shown(entry: &Entry) -> Option<(&'static str, Box<str>, Option<SessionId>, Revision)> {
+    use Condition::{Leads, LockHeld, PermitsHeld};
+    if let [coracle_store::Condition::Program(guard)] = &entry.command.as_ref()?.guards[..]
+        && let Ok(LockHeld(name, token) | PermitsHeld(name, token) | Leads(name, token)) =
+            Condition::decode(guard)
+    {
+        return Some(("L5", name, None, token));
+    }
+    match entry.operation()? {
+        Fence(fence::Operation::Check(name, token)) => Some(("L5", name, None, token)),
+        Lock(lock::Operation::Release(it)) => Some(("L6", it.lock, Some(it.session), it.token?)),
+        Semaphore(semaphore::Operation::Release(it)) => {
+            Some(("L6", it.semaphore, Some(it.session), it.token?))
+        }
+        Election(election::Operation::Resign(it, _) | election::Operation::Proclaim(it, ..)) => {
+            Some(("E3", it.election, Some(it.session), it.token?))
+        }
+        _ => None,
+    }
+}
+
+fn asked(entry: &Entry) -> Option<Terms> {
+    match entry.operation()? {
+        Lock(lock::Operation::Acquire(it)) => Some(Terms::Lock(it.mode)),
+        Lock(lock::Operation::AcquireMany(it)) => Some(Terms::Lock(it.locks[0].1)),
+        Semaphore(semaphore::Operation::Acquire(it)) => Some(Terms::Permits(it.permits)),
+        Election(election::Operation::Campaign(it)) => Some(Terms::Priority(it.candidacy.priority)),
+        _ => None,
+    }
+}
+
+/// Who hands its hold on, if the entry is a transfer.
+pub fn giver(entry: &Entry) -> Option<SessionId> {
+    match entry.operation()? {
+        Lock(lock::Operation::Transfer(it, _)) => Some(it.session),
+        Semaphore(semaphore::Operation::Transfer(it, _)) => Some(it.session),
+        Election(election::Operation::Transfer(it, _)) => Some(it.session),
+        _ => None,
+    }
+}

@@ -1,0 +1,14 @@
+//! A semaphore, of which callers want one permit, two or all. Its rules are those of locks.
+
+use super::claims::Rules;
+use super::lines::{self, PERMITS, Terms::Permits};
+use super::locks::RULES;
+use crate::scene::Scene;
+use crate::verdict::Verdict;
+
+const NAME: &str = "semaphore";
+
+pub async fn run(scene: Scene) -> Verdict {
+    let terms = &[Permits(1), Permits(1), Permits(2), Permits(PERMITS)];
+    lines::run(&scene, Rules { subject: NAME, ..RULES }, &[&[NAME]], terms).await
+}
