@@ -60,6 +60,11 @@ pub trait Claim: Send + Sync + 'static {
     /// How the session's claim stands. `last` is the first of its keys when it was last looked at; that may be gone.
     fn poll(&mut self, store: &Store, session: SessionId, last: Option<&Key>) -> TurnOf<Self>;
 
+    /// Whether a turn is on the terms of this claim. The session may have lost it since, and made one on others.
+    fn fits(&self, _: &TurnOf<Self>) -> bool {
+        true
+    }
+
     /// Whose the grant is.
     fn holder(&self, grant: &Self::Grant) -> SessionId;
 

@@ -142,6 +142,14 @@ impl Claim for Campaign {
         election::poll(store.view(), &self.0.election, session)
     }
 
+    fn fits(&self, turn: &election::Turn) -> bool {
+        match turn {
+            Turn::Granted(leader) => leader.candidacy.priority == self.0.candidacy.priority,
+            Turn::Waiting(place) => place.terms.priority == self.0.candidacy.priority,
+            Turn::Gone => true,
+        }
+    }
+
     fn holder(&self, leader: &Leader) -> SessionId {
         leader.session
     }

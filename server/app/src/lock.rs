@@ -171,6 +171,14 @@ impl Claim for Acquire {
         lock::poll(store.view(), lock, session)
     }
 
+    fn fits(&self, turn: &lock::Turn) -> bool {
+        match turn {
+            Turn::Granted(hold) => hold.terms == self.0.mode,
+            Turn::Waiting(place) => place.terms == self.0.mode,
+            Turn::Gone => true,
+        }
+    }
+
     fn holder(&self, hold: &Hold) -> SessionId {
         hold.session
     }
@@ -258,6 +266,15 @@ impl Claim for AcquireMany {
 
     fn poll(&mut self, store: &Store, session: SessionId, _: Option<&Key>) -> lock::TurnOfMany {
         lock::poll_many(store.view(), &self.names(), session)
+    }
+
+    fn fits(&self, turn: &lock::TurnOfMany) -> bool {
+        let mut modes = self.0.locks.iter().map(|(_, mode)| *mode);
+        match turn {
+            Turn::Granted(holds) => modes.eq(holds.iter().map(|(_, hold)| hold.terms)),
+            Turn::Waiting(place) => modes.any(|mode| mode == place.terms),
+            Turn::Gone => true,
+        }
     }
 
     fn holder(&self, holds: &Self::Grant) -> SessionId {

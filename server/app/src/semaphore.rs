@@ -181,6 +181,14 @@ impl Claim for Acquire {
         }
     }
 
+    fn fits(&self, turn: &Turn<Self::Grant, semaphore::Place>) -> bool {
+        match turn {
+            Turn::Granted(Ok(hold)) => hold.terms.0 == self.0.permits,
+            Turn::Waiting(place) => place.terms.0 == self.0.permits,
+            Turn::Granted(Err(_)) | Turn::Gone => true,
+        }
+    }
+
     fn holder(&self, grant: &Self::Grant) -> SessionId {
         grant.as_ref().map_or_else(|away| away.session, |hold| hold.session)
     }

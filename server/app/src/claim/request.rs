@@ -166,7 +166,13 @@ impl Request {
                 }
             }
             // What has become of the place the wait finds out.
-            Turn::Waiting(place) => drop(self.join(app, claim, claim.standing(place).session).await?),
+            Turn::Waiting(place) => {
+                let session = claim.standing(place).session;
+                let now = app.node.read(|store| claim.poll(store, session, None));
+                if claim.fits(&now) {
+                    self.join(app, claim, session).await?;
+                }
+            }
             Turn::Granted(_) | Turn::Gone => {}
         }
         Ok(Some(done))

@@ -67,6 +67,7 @@ impl<C: Claim> Waiting<C> {
     fn turn(&mut self) -> TurnOf<C> {
         match self.following.turn(&self.app) {
             Turn::Granted(_) if !self.request.has_a_share(&self.app, &self.following.claim) => Turn::Gone,
+            turn if !self.following.claim.fits(&turn) => Turn::Gone,
             turn => turn,
         }
     }
@@ -266,7 +267,9 @@ impl<C: Claim> Waiting<C> {
     async fn leave(&mut self) -> Result<(Revision, Option<C::Grant>), Fault> {
         let Following { claim, session, .. } = &self.following;
         let (revision, is_left_to_others) = self.request.withdraw(&self.app, claim, *session).await?;
-        if let Turn::Granted(grant) = self.following.turn(&self.app)
+        let turn = self.following.turn(&self.app);
+        if self.following.claim.fits(&turn)
+            && let Turn::Granted(grant) = turn
             && self.following.claim.holds_good(&grant)
             && (!is_left_to_others || self.following.claim.ends(&self.app, &grant))
         {

@@ -210,3 +210,27 @@ async fn whoever_waits_for_instances_is_answered_when_they_are_there() {
         assert_eq!(one.answer(false).await.status, 200);
     }
 }
+
+/// A retry is first answered its old place, and then looks at what the session has by now.
+#[tokio::test]
+async fn a_retry_is_not_told_of_what_its_session_has_on_other_terms() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    for (take, release, terms, other_terms) in [
+        ("locks/x/acquire?", "locks/x/release?", "mode=exclusive", "mode=shared"),
+        ("semaphores/x/acquire?limit=2&", "semaphores/x/release?", "permits=2", "permits=1"),
+        ("elections/x/campaign?", "elections/x/resign?", "priority=1", "priority=0"),
+    ] {
+        let mut post = async |path: &str| client.post(&format!("/v1/{path}"), b"").await.json();
+        let (held, opened) = (post(&format!("{take}ttl=60s&{terms}")).await, post("sessions?ttl=60s").await);
+        let (holder, session) = (held["session"].as_str().unwrap(), opened["id"].as_str().unwrap());
+        let call = format!("{take}session={session}&claim=a&{terms}&wait=10ms&idempotency_key={session}");
+        assert_eq!(post(&call).await["position"], 1, "{take}");
+        post(&format!("{release}session={holder}")).await;
+        assert!(post(&format!("{take}session={session}&claim=b&{other_terms}")).await["token"].is_u64());
+
+        assert_eq!(post(&call).await["code"], "would_deadlock", "{take}");
+        post(&format!("{release}session={session}&claim=b")).await;
+        assert!(post(&format!("{take}ttl=60s&{terms}")).await["token"].is_u64(), "the retry keeps {take}");
+    }
+}
