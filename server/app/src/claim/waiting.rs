@@ -55,10 +55,7 @@ impl<C: Claim> Waiting<C> {
     async fn answer(mut self) -> Answer<C> {
         let turn = self.wait().await;
         match Box::pin(self.answered(turn)).await {
-            Ok(answer) => {
-                self.request.withdrawal.settle();
-                Ok(answer)
-            }
+            Ok(answer) => Ok(answer),
             Err(fault) => Box::pin(self.failed(fault)).await,
         }
     }
@@ -147,7 +144,9 @@ impl<C: Claim> Waiting<C> {
         Ok(self.said(revision, Claimed::Granted(grant, Valid { waited: self.request.waited, valid_for })))
     }
 
-    fn said(&self, revision: Revision, outcome: Claimed<C>) -> Done<Claimed<C>> {
+    /// Every good answer ends here: what it says is never taken back.
+    fn said(&mut self, revision: Revision, outcome: Claimed<C>) -> Done<Claimed<C>> {
+        self.request.withdrawal.settle();
         Done { revision, replayed: self.replayed, outcome }
     }
 

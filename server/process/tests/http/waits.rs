@@ -2,6 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use coracle_app::claim::{Claimed, Patience};
+use coracle_app::soon::Soon;
+use coracle_app::{App, Caller, lock, session};
+use coracle_recipes::lock::{Acquire, Mode};
+use coracle_server::Config;
+use coracle_store::Principal;
+
 use crate::client::{Client, Frames, PATIENCE, request};
 use crate::server::start;
 
@@ -233,4 +240,30 @@ async fn a_retry_is_not_told_of_what_its_session_has_on_other_terms() {
         post(&format!("{release}session={session}&claim=b")).await;
         assert!(post(&format!("{take}ttl=60s&{terms}")).await["token"].is_u64(), "the retry keeps {take}");
     }
+}
+
+/// A node that stops takes its waiters out of their lines. One that has been granted by then is told so.
+#[tokio::test]
+async fn a_grant_that_is_told_while_the_node_stops_is_not_taken_back() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    let held = client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json();
+
+    let (app, minute) = (App::new(running.server.node().clone(), Config::default()), "1m".parse().unwrap());
+    let caller = Caller::new(Principal("anonymous".into()), Instant::now().into(), app.deadline());
+    let (attach, private) = session::private(minute);
+    let patience =
+        Patience { attach: attach.clone(), private: Some(private), wait: Some(minute), keep: false };
+    let (lock, mode, owner, meta) = ("door".into(), Mode::Exclusive, "".into(), "".into());
+    let acquire = Acquire { lock, mode, attach, owner, meta, wait: true, reentrant: false, convert: false };
+    let Ok(Soon::Later(mut answer)) = app.claim(caller, patience, lock::Acquire(acquire)).await else {
+        panic!("it has to wait")
+    };
+    assert!(futures::poll!(&mut answer).is_pending());
+
+    client.post(&format!("/v1/locks/door/release?session={}", held["session"].as_str().unwrap()), b"").await;
+    app.drain();
+    assert!(matches!(answer.await.unwrap().outcome, Claimed::Granted(..)));
+    app.withdrawn().await;
+    assert_eq!(client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json()["code"], "lock_held");
 }
