@@ -43,6 +43,7 @@ pub const ALL: &[Kind] = kinds! {
     process::kill,
     process::restart,
     process::pause,
+    process::oversleep,
     process::power_cut,
     process::blackout,
     process::absence,

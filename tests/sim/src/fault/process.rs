@@ -43,6 +43,14 @@ pub async fn pause(blow: &Blow) {
     join(process.pause(blow.lasts), blow.last(format_args!("{} is paused", process.host.name))).await;
 }
 
+/// The leader is paused for longer than an election takes, and wakes in the belief that it leads.
+pub async fn oversleep(blow: &Blow) {
+    let Some(process) = blow.cluster.leader().and_then(|leader| leader.process()) else { return };
+    let lasts = blow.dice.millis(3000..=4000);
+    tell(format_args!("{} leads, and is paused for {lasts:?}", process.host.name));
+    process.pause(lasts).await;
+}
+
 pub async fn power_cut(blow: &Blow) {
     blow.unplug(&blow.victim()).await;
 }

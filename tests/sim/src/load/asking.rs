@@ -19,10 +19,19 @@ use crate::verdict::{Violation, ensure};
 
 /// A request timeout that faults outlast.
 const TIMEOUT: Duration = Duration::from_secs(1);
+const RUSH: Duration = Duration::from_millis(150);
+const RUSH_EVERY: Duration = Duration::from_secs(3);
 
 /// Some callers hang up in the middle of the fastest call, and others outwait an election.
 pub fn patience(dice: &Dice) -> Duration {
     dice.millis(1..=dice.pick(&[10, 300, 1000, 2500, 2500]))
+}
+
+/// Rest for at most so many milliseconds. But every few seconds all callers rush, so that their calls meet in one round.
+pub async fn rest_or_rush(dice: &Dice, most: u64) {
+    let since_rush = Duration::from_nanos_u128(story::now().as_nanos() % RUSH_EVERY.as_nanos());
+    let most = if since_rush < RUSH { 10 } else { most };
+    sleep(dice.millis(0..=most).min(RUSH_EVERY.saturating_sub(since_rush))).await;
 }
 
 /// C12: whatever becomes of its cluster, a node that runs answers by the deadline.

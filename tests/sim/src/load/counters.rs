@@ -11,7 +11,7 @@ use coracle_recipes::counter::Add;
 use coracle_store::{Idempotency, Revision};
 use futures::future::try_join;
 
-use super::asking::{Reader, patience};
+use super::asking::{Reader, patience, rest_or_rush};
 use crate::client::{Call, Client};
 use crate::scene::Scene;
 use crate::verdict::{Verdict, Violation, ensure};
@@ -73,7 +73,7 @@ pub async fn run(scene: Scene) -> Verdict {
 async fn add(scene: &Scene, client: &Client) -> Result<Vec<Addition>, Violation> {
     let (dice, mut all) = (&client.dice, Vec::<Addition>::new());
     while scene.goes_on() {
-        dice.rest(0..=300).await;
+        rest_or_rush(dice, 500).await;
         let which = match all.last() {
             Some(last) if !last.is_done() && dice.chance(0.7) => all.len() - 1,
             Some(_) if dice.chance(0.3) => dice.draw(0..all.len()),
@@ -113,7 +113,7 @@ async fn ask(client: &Client, key: Idempotency, delta: i64) -> Call<Done<Counted
 async fn read(scene: &Scene) -> Result<Vec<(i64, Revision)>, Violation> {
     let (reader, mut reads) = (Reader::new(scene, scene.client("auditor"), NAME), Vec::new());
     while scene.goes_on() {
-        reader.client.dice.rest(0..=500).await;
+        rest_or_rush(&reader.client.dice, 500).await;
         let found = reader.read("read", async |app| counter::read(&app, NAME)).await?;
         reads.extend(found.map(|(counter, at)| (counter.value, at)));
     }

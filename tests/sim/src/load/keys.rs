@@ -46,7 +46,7 @@ impl Folder {
 
 pub async fn run(scene: Scene) -> Verdict {
     let read = async |client| reads::read(Reader::new(&scene, client, FOLDER.0)).await;
-    try_join3(write(&scene, FOLDER), scene.judges("reader", 1..=4, read), compact(&scene, FOLDER.0)).await?;
+    try_join3(write(&scene, FOLDER), scene.judges("reader", 3..=7, read), compact(&scene, FOLDER.0)).await?;
     Ok(())
 }
 

@@ -3,12 +3,15 @@
 mod lease;
 mod model;
 
+use std::time::Duration;
+
 use coracle_api::Code;
 use coracle_app::hold::Frame;
 use coracle_app::renewals::NOT_RENEWED;
 use coracle_app::{App, Caller, draw_session, kv, session};
 use coracle_store::command::{OnExpire, OpenSession, Precondition, Put, UpdateSession};
 use coracle_store::{Attach, Condition, ContentType, Millis, Revision, Selection};
+use futures::future::try_join;
 use tokio::time::{sleep, timeout};
 
 use super::asking::{in_time, patience};
@@ -25,8 +28,10 @@ const FOLDER: Folder = Folder("attached/");
 const RULES: Rules = Rules { early: "S1", late: "S2", over: "S4" };
 
 pub async fn run(scene: Scene) -> Verdict {
-    let leases = scene.judges("owner", 2..=6, async |client| own(&scene, &client).await).await?;
-    for lease in leases.iter().flatten() {
+    let owners = scene.judges("owner", 1..=4, async |client| own(&scene, &client).await);
+    let visitors = scene.judges("visitor", 2..=5, async |client| visit(&scene, &client).await);
+    let (owned, visited) = try_join(owners, visitors).await?;
+    for lease in owned.iter().chain(&visited).flatten() {
         lease.ends_in_time().await?;
     }
     model::check(&scene)
@@ -47,14 +52,30 @@ async fn own<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Vi
                 6..=8 => attach(client, &mut lease).await?,
                 9 | 10 => {
                     sleep(lease.last_moment(dice)).await;
-                    renew(client, &mut lease).await?;
+                    renew(client, &mut lease, patience(dice)).await?;
                 }
-                _ => renew(client, &mut lease).await?,
+                _ => renew(client, &mut lease, patience(dice)).await?,
             }
         }
         if lease.is_over {
             attach(client, &mut lease).await?;
-            renew(client, &mut lease).await?;
+            renew(client, &mut lease, patience(dice)).await?;
+        }
+        leases.push(lease);
+    }
+    Ok(leases)
+}
+
+/// New sessions are renewed at one node after the other, with the patience to hear also one that has missed their opening.
+async fn visit<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
+    let mut leases = Vec::new();
+    while scene.goes_on() {
+        client.dice.rest(0..=2000).await;
+        let Some(mut lease) = open(scene, client).await else { continue };
+        for _ in 0..3 {
+            client.dice.rest(0..=50).await;
+            client.move_on();
+            renew(client, &mut lease, Duration::from_secs(4)).await?;
         }
         leases.push(lease);
     }
@@ -76,7 +97,7 @@ async fn open<'a>(scene: &'a Scene, client: &Client) -> Option<Lease<'a>> {
 }
 
 /// A renewal goes through the log if it tells of progress; with a guard it does that first.
-async fn renew(client: &Client, lease: &mut Lease<'_>) -> Verdict {
+async fn renew(client: &Client, lease: &mut Lease<'_>, patience: Duration) -> Verdict {
     let (dice, id) = (&client.dice, lease.session);
     let progress = dice.chance(0.2).then(|| dice.draw(0..100));
     let guards = Vec::from_iter(dice.chance(0.3).then_some(Condition::Alive(id)));
@@ -87,7 +108,7 @@ async fn renew(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         let renew = async |caller| session::renew(&app, caller, update, Revision(0)).await;
         Ok(in_time(&name, Caller { guards, ..caller }, renew).await?.valid_for)
     };
-    let call = client.call(&client.name, what, patience(dice), request).await;
+    let call = client.call(&client.name, what, patience, request).await;
     if call.yes().is_some() {
         lease.scene.count(if call.asked < lease.until {
             "sessions: renewed"

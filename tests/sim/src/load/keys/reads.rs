@@ -8,13 +8,13 @@ use coracle_app::{App, Fact, Fault};
 use coracle_store::{Key, Order, Revision, Selection};
 
 use super::FOLDER;
-use crate::load::asking::Reader;
+use crate::load::asking::{Reader, rest_or_rush};
 use crate::verdict::{Verdict, Violation, ensure};
 
 pub async fn read(reader: Reader<'_>) -> Verdict {
     let dice = &reader.client.dice;
     while reader.scene.goes_on() {
-        dice.rest(0..=300).await;
+        rest_or_rush(dice, 1200).await;
         let at = dice.chance(0.3).then(|| Revision(reader.seen.get().0.saturating_sub(dice.draw(0..30))));
         match dice.draw(0..4) {
             0 => list(&reader, at).await?,
@@ -74,7 +74,7 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
             return Ok(());
         }
         at = Some(revision);
-        dice.rest(0..=200).await;
+        rest_or_rush(dice, 200).await;
     }
 }
 

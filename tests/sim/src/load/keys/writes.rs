@@ -7,19 +7,19 @@ use coracle_store::{Action, Attach, Condition, ContentType, Key, Operation, Outc
 use super::{Folder, model};
 use crate::client::Client;
 use crate::dice::Dice;
-use crate::load::asking::Write;
+use crate::load::asking::{Write, rest_or_rush};
 use crate::scene::Scene;
 use crate::verdict::{Verdict, ensure};
 
 /// Change the keys of a folder while the scene goes on. What callers were told must be in the log, and that fit the model.
 pub async fn write(scene: &Scene, folder: Folder) -> Verdict {
-    let pace = scene.dice.pick(&[100, 300, 800]);
+    let pace = scene.dice.pick(&[200, 500, 1200]);
     let work = async |client: Client| {
         let mut writes = Vec::new();
         while scene.goes_on() {
             let action = Wishes { scene, dice: &client.dice, folder }.action();
             // Meanwhile others may change what it compares.
-            client.dice.rest(0..=pace).await;
+            rest_or_rush(&client.dice, pace).await;
             writes.push((ask(&client, folder, action.clone()).await, action));
         }
         writes
