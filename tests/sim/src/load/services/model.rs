@@ -41,18 +41,16 @@ pub fn check(scene: &Scene) -> Verdict {
     let (mut table, mut real) = (Table::default(), BTreeMap::new());
     for entry in &scene.ledger().entries {
         let mut rule = "D2";
-        match entry.command.as_ref().filter(|_| !entry.reply.replayed).map(|command| &command.action) {
-            Some(Action::One(store::Operation::Program(bytes))) => {
-                if let Ok(recipes::Operation::Service(operation)) = recipes::Operation::decode(bytes) {
-                    rule = "D3";
-                    let done = table.operate(operation, entry.revision).map_err(store::Refusal::from);
-                    let is_same = done.as_ref().err() == entry.reply.result.as_ref().err();
-                    ensure!(is_same, rule, NAME, "a table answers {done:?} to {entry:?}");
-                    scene.count(done.unwrap_or("services: a late call refused"));
-                }
-            }
-            Some(Action::Advance) => table.rows.retain(|_, row| row.leaves.is_none_or(|at| at > entry.time)),
-            _ => {}
+        if let Some(recipes::Operation::Service(operation)) = entry.operation()
+            && !entry.reply.replayed
+        {
+            rule = "D3";
+            let done = table.operate(operation, entry.revision).map_err(store::Refusal::from);
+            let is_same = done.as_ref().err() == entry.reply.result.as_ref().err();
+            ensure!(is_same, rule, NAME, "a table answers {done:?} to {entry:?}");
+            scene.count(done.unwrap_or("services: a late call refused"));
+        } else if entry.command.as_ref().is_some_and(|command| command.action == Action::Advance) {
+            table.rows.retain(|_, row| row.leaves.is_none_or(|at| at > entry.time));
         }
         for event in entry.change.iter().flat_map(|change| &change.events) {
             if let Some((id, _, is)) = told(event) {
