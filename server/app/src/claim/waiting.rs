@@ -65,6 +65,11 @@ impl<C: Claim> Waiting<C> {
         match self.following.turn(&self.app) {
             Turn::Granted(_) if !self.request.has_a_share(&self.app, &self.following.claim) => Turn::Gone,
             turn if !self.following.claim.fits(&turn) => Turn::Gone,
+            // It may have been granted and taken back before this retry came: a double barrier remembers who is out.
+            Turn::Granted(mut grant) if self.replayed && !self.following.claim.ends(&self.app, &grant) => {
+                let has_it = self.app.node.read(|store| self.following.claim.still_has(store, &mut grant));
+                if has_it { Turn::Granted(grant) } else { Turn::Gone }
+            }
             turn => turn,
         }
     }
@@ -189,10 +194,10 @@ impl<C: Claim> Waiting<C> {
         Ok(None)
     }
 
-    /// The claim is gone, and its session with it. One that has no session was taken back, and has missed it.
+    /// The claim is gone with its session; or it was taken back, and has missed it.
     fn ended(&mut self) -> Fault {
         let Following { claim, session, .. } = &self.following;
-        if *session != NO_SESSION {
+        if *session != NO_SESSION && self.app.node.read(|store| store.session(*session).is_none()) {
             return session_expired(*session);
         }
         self.request.withdrawal.settle();

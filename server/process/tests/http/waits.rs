@@ -267,3 +267,37 @@ async fn a_grant_that_is_told_while_the_node_stops_is_not_taken_back() {
     app.withdrawn().await;
     assert_eq!(client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json()["code"], "lock_held");
 }
+
+/// The others do not wait for who is out, so it must not believe that it is inside.
+#[tokio::test]
+async fn a_retry_of_one_that_is_out_of_a_double_barrier_comes_anew() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    client.put("/v1/barriers/b", br#"{"kind":"double","parties":2,"exact":true}"#).await;
+    let mut post = async |path: &str| client.post(&format!("/v1/{path}"), b"").await;
+    let session = post("sessions?ttl=60s").await.json()["id"].as_str().unwrap().to_owned();
+    let call = format!("barriers/b/enter?id=a&session={session}&keep=true&idempotency_key=k");
+    assert_eq!(post(&call).await.status, 202);
+    assert_eq!(post("barriers/b/enter?id=b&ttl=60s").await.status, 200);
+    assert_eq!(post(&call).await.status, 200);
+    post("barriers/b/leave?id=a").await;
+    assert_eq!(post(&call).await.status, 202);
+}
+
+/// Who is told that its session has expired gives up all else that it holds.
+#[tokio::test]
+async fn a_lost_place_is_not_told_as_the_end_of_its_session() {
+    let running = start(|config| config.max_waiters = 1).await;
+    let mut client = Client::connect(running.address).await;
+    let mut post = async |path: &str| client.post(&format!("/v1/{path}"), b"").await;
+    post("locks/x/acquire?ttl=60s").await;
+    let mut other = Client::connect(running.address).await;
+    other.send(&request("POST", "/v1/locks/x/acquire?ttl=60s&wait=60s", &[], b"")).await;
+    running.until_parked(1).await;
+
+    let session = post("sessions?ttl=60s").await.json()["id"].as_str().unwrap().to_owned();
+    let call = format!("locks/x/acquire?session={session}&keep=true&idempotency_key=k");
+    assert_eq!(post(&call).await.status, 202);
+    post(&format!("locks/x/release?session={session}")).await;
+    assert_eq!(post(&call).await.json()["code"], "lock_held");
+}
