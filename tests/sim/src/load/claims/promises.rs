@@ -81,7 +81,8 @@ impl<T> Case<'_, T> {
             ensure!(request.sent <= end.at, told, subject, "{word:?} is said of {stay}, which was over");
             // Without askers, the end of one connection ends what another holds. Without a name, a late request of
             // the session's last claim may give up the place of this one.
-            let is_its_own = if word.token.is_some() { visit.has_askers } else { visit.manner.is_named() };
+            let is_safe = visit.has_askers || visit.requests.len() == 1;
+            let is_its_own = if word.token.is_some() { is_safe } else { visit.manner.is_named() };
             let has_expired = end.command.as_ref().is_some_and(|it| matches!(it.action, Action::Expire(_)));
             if word.at < relied && !stay.was_taken && (is_its_own || has_expired) {
                 ensure!(relied <= end.at, sure, subject, "{stay} is relied on until {relied:?}, by {word:?}");

@@ -51,7 +51,7 @@ impl<T: Clone + std::fmt::Debug + 'static> Visit<T> {
             kind.work(client, &visit.wish, proof).await;
         }
         let leaves_it_to_the_node = proof.token.is_none() || visit.manner.ends_on_disconnect();
-        let vanishes = dice.chance(if leaves_it_to_the_node { 0.3 } else { 0.04 });
+        let vanishes = dice.chance(if leaves_it_to_the_node { 0.5 } else { 0.04 });
         if !vanishes || session.is_some() {
             visit.let_go = story::now();
         }
