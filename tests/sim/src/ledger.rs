@@ -11,6 +11,10 @@ use coracle_store::{Action, Change, Command, Level, Operation, Reply, Revision, 
 
 use crate::story::{self, Time};
 use crate::verdict::{Verdict, ensure};
+use crate::world::BIRTH;
+
+/// How far log time may be ahead of the right time (T1). Most wall clocks are right at any moment.
+const AHEAD: Time = Time::from_millis(100);
 
 /// See the module.
 #[derive(Default)]
@@ -88,6 +92,8 @@ impl Ledger {
             "",
             "{node} applies entry {index}, and nobody the one before"
         );
+        let ahead = Time::from_millis(store.now().0.saturating_sub(BIRTH.0)).saturating_sub(story::now());
+        ensure!(ahead < AHEAD, "T1", "", "log time is {ahead:?} ahead of most clocks at entry {index}");
         let mut command = None;
         match &entry.payload {
             EntryPayload::Normal(payload) => command = Command::decode(&payload.command).ok(),

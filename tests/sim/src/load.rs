@@ -4,6 +4,7 @@
 //! they were told with a plain model and with the ledger. Loads share a cluster and no names.
 
 mod asking;
+mod barrier_queues;
 mod barriers;
 mod claims;
 mod counters;
@@ -13,9 +14,12 @@ mod keys;
 mod latches;
 mod lines;
 mod locks;
+mod messaging;
+mod queues;
 mod semaphores;
 mod services;
 mod sessions;
+mod topics;
 mod watches;
 
 use futures::FutureExt;
@@ -54,4 +58,7 @@ pub const ALL: &[Load] = loads! {
     groups,
 
     // Messages.
+    queues,
+    barrier_queues,
+    topics,
 };

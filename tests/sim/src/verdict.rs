@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::ledger::Entry;
+
 pub type Verdict = Result<(), Violation>;
 
 /// A broken promise.
@@ -17,6 +19,11 @@ pub struct Violation {
 impl Violation {
     pub(crate) fn new(rule: &'static str, subject: impl fmt::Display, what: impl fmt::Display) -> Self {
         Self { rule, subject: subject.to_string(), what: what.to_string() }
+    }
+
+    /// The same, with the entry that shows it.
+    pub(crate) fn during(self, entry: &Entry) -> Self {
+        Self { what: format!("at {:?}, revision {}: {}", entry.at, entry.revision, self.what), ..self }
     }
 }
 

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use coracle_store::Flaw;
 
 pub use network::{Harm, Network};
-pub use process::{Host, Process};
+pub use process::{BIRTH, Host, Process};
 pub use scheduler::Scheduler;
 
 use crate::ledger::Ledger;

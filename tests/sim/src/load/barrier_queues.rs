@@ -1,0 +1,188 @@
+//! One barrier queue: a generation is released once, when its condition holds (B1), and then whole and in order (B2).
+//!
+//! Each life draws the conditions, and whether items go to workers, to one of them, to their producers or to everybody.
+
+mod model;
+
+use std::cell::RefCell;
+
+use coracle_api::Span;
+use coracle_app::hold::Hold;
+use coracle_app::queue::{self as app, HeldOrNot};
+use coracle_app::session;
+use coracle_recipes::queue::barrier::{Act, Barrier, Control, Deadline, Finalizer, HandOut, OnBreak};
+use coracle_recipes::queue::{Config, Kind, Message, Own, Send};
+use coracle_store::{Attach, ContentType, Millis, Value};
+use futures::future::join3;
+use tokio::time::timeout;
+
+use super::messaging::{AT_ONCE, Queue, Sending, Workers, attempt, body, message, relay};
+use crate::client::{Client, awaited};
+use crate::scene::Scene;
+use crate::verdict::{Verdict, ensure};
+use model::{Model, Place};
+
+const NAME: &str = "parts";
+const SIGNAL: &str = "go";
+
+/// What producers and readers were told.
+#[derive(Default)]
+struct Notes {
+    sends: Vec<Sending>,
+    places: Vec<Place>,
+    generations: Vec<(u64, Vec<Value>)>,
+}
+
+pub async fn run(scene: Scene) -> Verdict {
+    let dice = &scene.dice;
+    let delivery =
+        dice.pick(&[HandOut::Work, HandOut::Work, HandOut::Batch, HandOut::Own, HandOut::Broadcast]);
+    let has_workers = matches!(delivery, HandOut::Work | HandOut::Batch);
+    let perhaps = |name: &str| Vec::from_iter(dice.chance(0.25).then(|| name.into()));
+    let barrier = Barrier {
+        any: dice.chance(0.3),
+        size: Some(dice.draw(2..=5)),
+        contains: perhaps("north"),
+        absent: perhaps("south"),
+        signals: perhaps(SIGNAL),
+        deadline: dice
+            .chance(0.5)
+            .then(|| Deadline { after: Millis(dice.draw(1000..=2500)), breaks: dice.chance(0.4) }),
+        delivery,
+        strict: delivery == HandOut::Work && dice.chance(0.4),
+        finalizer: (has_workers && dice.chance(0.5))
+            .then_some(Finalizer { value: None, content_type: ContentType::Json }),
+        on_break: dice.pick(&[OnBreak::CarryOver, OnBreak::DeadLetter, OnBreak::Drop]),
+        guard: None,
+    };
+    let config = Config {
+        kind: Kind::Barrier,
+        visibility: Millis(1000),
+        max_deliveries: 0,
+        barrier: Some(barrier.clone()),
+        ..Config::default()
+    };
+    let queue = Queue::configure(&scene, NAME, config).await;
+    let (workers, notes) = (Workers::new(&scene, queue), RefCell::default());
+    let producers =
+        scene.callers("producer", 2..=3, async |client| produce(&scene, &client, delivery, &notes).await);
+    let receivers = async {
+        match delivery {
+            HandOut::Work | HandOut::Batch => workers.run().await,
+            HandOut::Broadcast => drop(
+                scene.callers("listener", 1..=2, async |client| read(&scene, &client, &notes).await).await,
+            ),
+            HandOut::Own => {}
+        }
+    };
+    join3(producers, receivers, control(&scene)).await;
+    // A deadline, or the end of a producer's session, may release one more generation at any time.
+    let settled_by = scene.ledger().revision();
+    let drained = if has_workers { workers.drain("B2").await } else { Ok(()) };
+
+    let (model, notes) = (Model::replay(&scene, queue, barrier)?, notes.take());
+    queue.sent_once(&scene, &notes.sends)?;
+    workers.judge()?;
+    drained?;
+    model.has_finished(settled_by)?;
+    for place in notes.places {
+        model.check(place)?;
+        scene.count("barrier queues: producers told their place");
+    }
+    // A batch that arrives too late to be acknowledged may have lost its items to another worker.
+    let batches = workers
+        .got
+        .take()
+        .into_iter()
+        .filter_map(|(job, _)| Some((model.finished_by(job.receipt)?, job.items)));
+    for (number, items) in batches.chain(notes.generations) {
+        let expected = model.bodies(number);
+        ensure!(
+            items == expected,
+            "B2",
+            NAME,
+            "generation {number} is {expected:?}, and arrives as {items:?}"
+        );
+        scene.count("barrier queues: generations read whole");
+    }
+    Ok(())
+}
+
+/// Send items: for good, for a second, for as long as a stream is open, or to wait for the others.
+async fn produce(scene: &Scene, client: &Client, delivery: HandOut, notes: &RefCell<Notes>) {
+    let dice = &client.dice;
+    for number in (0..u64::MAX).take_while(|_| scene.goes_on()) {
+        let (value, name) =
+            (body(client, number), dice.pick(&[None, None, Some("north"), Some("east"), Some("south")]));
+        let (wait, ttl) = (Span::from(dice.millis(10..=2000)), Span::from_millis_saturating(1000));
+        let (is_bound, item) =
+            (dice.chance(0.4), Message { item: name.map(Into::into), ..message(value.clone()) });
+        let what = format!("{value:?} id={name:?} with_session={is_bound}");
+        let wanted = move || {
+            let attach = if is_bound { session::private(ttl).0 } else { Attach::None };
+            Send { queue: NAME.into(), messages: vec![item.clone()], attach }
+        };
+        if is_bound && dice.chance(0.5) {
+            let hold = Hold { ttl, expire_at_once: dice.chance(0.5) };
+            let mut stream = client.stream(NAME, format!("hold {what}"), async move |app, caller, out| {
+                let done = app::hold_item(&app, caller, hold, app.open_stream()?, wanted()).await?;
+                let HeldOrNot::Held(stream) = done.outcome else { return Ok(()) };
+                relay(*stream, out, |app::Released { id, generation, ordinal, size, .. }| {
+                    vec![Place { id, generation, ordinal, size }]
+                })
+                .await
+            });
+            if let Ok(Some(Ok(place))) = timeout(wait.as_duration(), stream.next()).await {
+                notes.borrow_mut().places.push(place);
+            }
+        } else if delivery == HandOut::Own {
+            let request = async move |app, caller| {
+                let it = awaited(app::send_and_wait(&app, caller, wait, wanted()).await?).await?.outcome;
+                let Some(Own::Released { generation, ordinal, size, .. }) = it.own else { return Ok(None) };
+                Ok(Some(Place { id: it.sent.id, generation, ordinal, size }))
+            };
+            let call = attempt(client, NAME, format!("send {what} wait={wait}"), wait, request).await;
+            notes.borrow_mut().places.extend(call.yes().copied().flatten());
+        } else {
+            let request = async move |app, caller| Ok(app::send(&app, caller, wanted()).await?.revision);
+            let call = attempt(client, NAME, format!("send {what}"), AT_ONCE, request).await;
+            notes.borrow_mut().sends.push((value, call));
+        }
+        dice.rest(0..=1200).await;
+    }
+}
+
+async fn read(scene: &Scene, client: &Client, notes: &RefCell<Notes>) {
+    let mut after = 0;
+    while scene.goes_on() {
+        let wait = Span::from(client.dice.millis(0..=2000));
+        let request = async move |app, caller| {
+            let (found, _) =
+                awaited(app::read_generation(&app, &caller, NAME.into(), after, wait).await?).await?;
+            Ok(found.map(|it| (it.number, it.items.into_iter().map(|item| item.value).collect::<Vec<_>>())))
+        };
+        if let Some(Some(found)) =
+            attempt(client, NAME, format!("read after={after} wait={wait}"), wait, request).await.yes()
+        {
+            after = found.0;
+            notes.borrow_mut().generations.push(found.clone());
+        }
+        client.dice.rest(0..=400).await;
+    }
+}
+
+async fn control(scene: &Scene) {
+    let client = scene.client("controller");
+    while scene.goes_on() {
+        let act = match client.dice.draw(0..6) {
+            0 => Act::Open,
+            1 => Act::Break("called off".into(), None),
+            _ => Act::Signal(SIGNAL.into()),
+        };
+        let (what, control) = (format!("{act:?}"), Control { queue: NAME.into(), token: None, act });
+        let request =
+            async move |app, caller| Ok(app::control(&app, caller, control.clone()).await?.revision);
+        attempt(&client, NAME, what, AT_ONCE, request).await;
+        client.dice.rest(200..=2000).await;
+    }
+}

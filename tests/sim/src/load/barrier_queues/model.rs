@@ -1,0 +1,240 @@
+//! A barrier queue as a list of generations, beside the log: both must release the same, and work must follow that order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+use coracle_recipes::queue::barrier::{Act, Barrier, HandOut, OnBreak};
+use coracle_recipes::queue::{Delivery, Message, MessageId, Operation, Outcome, Receipt, Role, Sent};
+use coracle_recipes::topic::Settle;
+use coracle_store::{Revision, SessionId, Timestamp, Value};
+
+use super::NAME;
+use crate::ledger::Entry;
+use crate::load::messaging::{Queue, Source, advances, described, ended, on_queue};
+use crate::scene::Scene;
+use crate::verdict::{Verdict, Violation, ensure};
+
+/// Where somebody is told that an item stands.
+#[derive(Debug, Clone, Copy)]
+pub struct Place {
+    pub id: MessageId,
+    pub generation: u64,
+    pub ordinal: u64,
+    pub size: u64,
+}
+
+struct Item {
+    id: MessageId,
+    sent: Message,
+    session: Option<SessionId>,
+}
+
+/// A message for workers. The id of a batch or a finalizer is known once it is delivered.
+#[derive(Debug)]
+struct Task {
+    generation: u64,
+    released: Revision,
+    role: Role,
+    id: Option<MessageId>,
+    was_assigned: bool,
+}
+
+#[derive(Default)]
+pub struct Model {
+    barrier: Barrier,
+    /// Of the generation that fills, as are the next three.
+    number: u64,
+    items: Vec<Item>,
+    is_signalled: bool,
+    since: Option<Timestamp>,
+    released: BTreeMap<u64, Vec<Item>>,
+    /// What is not acknowledged yet, in order.
+    tasks: Vec<Task>,
+    /// The receipt that acknowledged each batch, and its generation.
+    batches: Vec<(Receipt, u64)>,
+}
+
+impl Model {
+    pub fn replay(scene: &Scene, queue: Queue, barrier: Barrier) -> Result<Self, Violation> {
+        let mut model = Self { barrier, number: 1, ..Self::default() };
+        for entry in &scene.ledger().entries {
+            model
+                .gather(entry)
+                .and_then(|()| model.work(queue, entry))
+                .map_err(|violation| violation.during(entry))?;
+        }
+        model.released.keys().for_each(|_| scene.count("barrier queues: released"));
+        Ok(model)
+    }
+
+    /// What an entry does to the generation that fills.
+    fn gather(&mut self, entry: &Entry) -> Verdict {
+        let mut act = None;
+        match on_queue(entry, NAME) {
+            Some((Operation::Send(mut it), Some(Outcome::Sent(sent)))) => {
+                self.arrive(it.messages.remove(0), sent[0])?;
+            }
+            Some((Operation::Control(control), Some(_))) => act = Some(control.act),
+            _ => {}
+        }
+        for (session, _) in ended(entry) {
+            self.items.retain(|item| item.session != Some(session));
+        }
+        if let Some((deadline, since)) = self.barrier.deadline.zip(self.since)
+            && advances(entry)
+            && since.after(deadline.after) <= entry.time
+        {
+            act = Some(if deadline.breaks { Act::Break("".into(), None) } else { Act::Open });
+        }
+        match act {
+            Some(Act::Signal(_)) => self.is_signalled = true,
+            Some(Act::Break(..)) if self.is_signalled || !self.items.is_empty() => {
+                self.items.retain(|_| self.barrier.on_break == OnBreak::CarryOver);
+                self.begin_next();
+            }
+            _ => {}
+        }
+        let is_released = described(entry, "released").any(|it| it.name == NAME);
+        if !self.items.is_empty() && (act == Some(Act::Open) || self.holds()) {
+            ensure!(is_released, "B2", NAME, "generation {} is complete, and is not released", self.number);
+            self.release(entry.revision);
+        } else {
+            ensure!(!is_released, "B1", NAME, "generation {} is released before it is complete", self.number);
+        }
+        self.since = self.items.first().and(self.since.or(Some(entry.time)));
+        Ok(())
+    }
+
+    fn arrive(&mut self, message: Message, sent: Sent) -> Verdict {
+        let known = self.items.iter_mut().find(|it| message.item.is_some() && it.sent.item == message.item);
+        let expected = (Some(self.number), known.as_ref().map(|it| it.id));
+        let told = (sent.generation, sent.duplicate.then_some(sent.id));
+        ensure!(
+            told == expected,
+            "B1",
+            NAME,
+            "generation and original of {:?} are {told:?}, not {expected:?}",
+            message.value
+        );
+        match known {
+            Some(known) => known.session = sent.session,
+            None => self.items.push(Item { id: sent.id, sent: message, session: sent.session }),
+        }
+        Ok(())
+    }
+
+    fn holds(&self) -> bool {
+        let Barrier { any, size, contains, absent, signals, .. } = &self.barrier;
+        let is_there = |name: &str| self.items.iter().any(|it| it.sent.item.as_deref() == Some(name));
+        let mut conditions = Vec::from_iter(size.map(|size| self.items.len() as u64 >= size));
+        conditions.extend(contains.first().map(|_| contains.iter().all(|name| is_there(name))));
+        conditions.extend(absent.iter().map(|name| !is_there(name)));
+        conditions.extend(signals.first().map(|_| self.is_signalled));
+        if *any { conditions.contains(&true) } else { !conditions.contains(&false) }
+    }
+
+    fn release(&mut self, released: Revision) {
+        let task = |role, id| Task { generation: self.number, released, role, id, was_assigned: false };
+        match self.barrier.delivery {
+            HandOut::Work => self.tasks.extend(self.items.iter().map(|item| task(Role::Item, Some(item.id)))),
+            HandOut::Batch => self.tasks.push(task(Role::Batch, None)),
+            HandOut::Own | HandOut::Broadcast => {}
+        }
+        self.tasks.extend(self.barrier.finalizer.as_ref().map(|_| task(Role::Finalizer, None)));
+        self.released.insert(self.number, take(&mut self.items));
+        self.begin_next();
+    }
+
+    fn begin_next(&mut self) {
+        (self.number, self.is_signalled, self.since) = (self.number + 1, false, None);
+    }
+
+    /// What an entry does to the released generations.
+    fn work(&mut self, queue: Queue, entry: &Entry) -> Verdict {
+        let acks =
+            queue.logged(entry).filter(|it| it.how == Settle::Ack).into_iter().flat_map(|it| it.receipts);
+        for (receipt, _) in acks.filter(|(_, was_current)| *was_current) {
+            let task = self.tasks.remove(self.task(receipt.id)?);
+            self.batches.extend((task.role == Role::Batch).then_some((receipt, task.generation)));
+        }
+        self.assign(queue.messages(entry, "received"))?;
+        match on_queue(entry, NAME) {
+            Some((_, Some(Outcome::Delivered(got)))) => {
+                got.messages.iter().try_for_each(|it| self.deliver(it))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn task(&self, id: MessageId) -> Result<usize, Violation> {
+        let at = self.tasks.iter().position(|task| task.id == Some(id));
+        at.ok_or_else(|| {
+            Violation::new(
+                "B1",
+                NAME,
+                format_args!("a worker has {id}, which is not released or is finished"),
+            )
+        })
+    }
+
+    /// Only items of one generation are out side by side, and none has overtaken another.
+    fn assign(&mut self, ids: BTreeSet<MessageId>) -> Verdict {
+        for id in ids {
+            if let Some(first) = self.tasks.first_mut() {
+                first.id.get_or_insert(id);
+            }
+            let at = self.task(id)?;
+            let is_beside = |it: &Task| {
+                !self.barrier.strict && it.was_assigned && it.generation == self.tasks[at].generation
+            };
+            let ahead = self.tasks[..at].iter().find(|it| !is_beside(it));
+            ensure!(ahead.is_none(), "B2", NAME, "{id} is handed out before {ahead:?}");
+            self.tasks[at].was_assigned = true;
+        }
+        Ok(())
+    }
+
+    fn deliver(&self, Delivery { id, place, value, .. }: &Delivery) -> Verdict {
+        let Task { generation, role, .. } = self.tasks[self.task(*id)?];
+        let items = &self.released[&generation];
+        let item = (0..).zip(items).find(|(_, it)| it.id == *id && it.sent.value == *value);
+        let expected = (role, generation, item.map(|(ordinal, _)| ordinal), items.len() as u64);
+        let told = place.as_ref().map(|it| (it.role, it.generation, it.ordinal, it.size));
+        ensure!(told == Some(expected), "B2", NAME, "{value:?} is delivered as {place:?}, not {expected:?}");
+        Ok(())
+    }
+
+    pub fn check(&self, place: Place) -> Verdict {
+        let items = self.released.get(&place.generation).map_or(&[][..], Vec::as_slice);
+        let is_there = (0..).zip(items).any(|(ordinal, it)| (ordinal, it.id) == (place.ordinal, place.id));
+        let bodies = self.bodies(place.generation);
+        ensure!(
+            is_there && items.len() as u64 == place.size,
+            "B2",
+            NAME,
+            "a producer is told {place:?} of {bodies:?}"
+        );
+        Ok(())
+    }
+
+    pub fn bodies(&self, generation: u64) -> Vec<Value> {
+        self.released.get(&generation).into_iter().flatten().map(|item| item.sent.value.clone()).collect()
+    }
+
+    /// The generation that this receipt has acknowledged as a batch.
+    pub fn finished_by(&self, receipt: Receipt) -> Option<u64> {
+        self.batches.iter().find(|it| it.0 == receipt).map(|it| it.1)
+    }
+
+    /// All that was released up to a revision is acknowledged.
+    pub fn has_finished(&self, revision: Revision) -> Verdict {
+        let left = self.tasks.iter().find(|task| task.released <= revision);
+        ensure!(
+            left.is_none(),
+            "B2",
+            NAME,
+            "the queue has nothing for workers, and nobody has finished {left:?}"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! A queue of any kind, as its callers reach it and as the log shows it.
+
+use std::collections::BTreeSet;
+
+use coracle_app::claim::Patience;
+use coracle_app::hold::Hold;
+use coracle_app::queue::{self as app, Consume, QUEUE, Received};
+use coracle_app::read::Freshness;
+use coracle_app::{App, Caller, Fault, draw_session, session};
+use coracle_recipes::queue::{
+    self, Config, Kind, Message, MessageId, Nack, Operation, Outcome, Receipt, Receipts, Statistics, Terms,
+};
+use coracle_recipes::topic::{self, Settle};
+use coracle_recipes::{self as recipes, Verb};
+use coracle_store::command::OpenSession;
+use coracle_store::{Attach, ContentType, Millis, Revision, Value};
+
+use super::{Ask, Job, Logged, Sending, Source, achieve, asked, described, relay, sent_once};
+use crate::client::{Out, awaited};
+use crate::ledger::Entry;
+use crate::scene::Scene;
+use crate::verdict::Verdict;
+
+/// See the module.
+#[derive(Clone, Copy)]
+pub struct Queue {
+    name: &'static str,
+    kind: Kind,
+    single_active: bool,
+}
+
+impl Queue {
+    pub async fn configure(scene: &Scene, name: &'static str, config: Config) -> Self {
+        let (queue, what) =
+            (Self { name, kind: config.kind, single_active: config.single_active }, format!("{config:?}"));
+        let request =
+            async move |app, caller| app::configure(&app, caller, name, config.clone()).await.map(drop);
+        achieve(&scene.client("owner"), name, what, request).await;
+        queue
+    }
+
+    pub async fn look(self, app: &App, caller: &Caller) -> Result<(Revision, Statistics), Fault> {
+        app.settle(caller, &QUEUE.selection(self.name)?, Freshness::default()).await?;
+        let found = app.one(&QUEUE, self.name).await?;
+        Ok((found.revision, found.shown.ok_or_else(|| app::not_found(self.name))?.statistics))
+    }
+
+    pub fn sent_once(self, scene: &Scene, sends: &[Sending]) -> Verdict {
+        sent_once(scene, ("Q1", self.name), sends, |entry| match on_queue(entry, self.name)? {
+            (Operation::Send(send), Some(_)) => Some(send.messages[0].value.clone()),
+            _ => None,
+        })
+    }
+
+    /// The messages that an entry has `received`, `removed` and so on.
+    pub fn messages(self, entry: &Entry, op: &str) -> BTreeSet<MessageId> {
+        described(entry, op)
+            .filter(|it| it.name == self.name)
+            .filter_map(|it| it.item?.parse().ok())
+            .collect()
+    }
+}
+
+/// One with nothing special.
+pub fn message(value: Value) -> Message {
+    let (priority, group, delay, ttl, dedup_id, headers, item) = Default::default();
+    Message { value, content_type: ContentType::Binary, priority, group, delay, ttl, dedup_id, headers, item }
+}
+
+/// What an entry asked of this queue, and the outcome unless it was refused.
+pub fn on_queue(entry: &Entry, name: &str) -> Option<(Operation, Option<Outcome>)> {
+    let (recipes::Operation::Queue(operation), outcome) = asked(entry)? else { return None };
+    let queue = match &operation {
+        Operation::Send(it) => &it.queue,
+        Operation::Receive(it) => &it.queue,
+        Operation::Control(it) => &it.queue,
+        Operation::Ack(it) | Operation::Nack(it, _) | Operation::Renew(it, _) => &it.queue,
+        Operation::Collect(queue, _)
+        | Operation::Leave(queue, _)
+        | Operation::Pause(queue, _)
+        | Operation::Purge(queue, ..) => queue,
+        _ => return None,
+    };
+    (**queue == *name).then(|| (operation, outcome.and_then(Operation::outcome)))
+}
+
+fn terms(ask: Ask<Queue>, bound: bool) -> Terms {
+    Terms { max: ask.max, visibility: ask.visibility, bound, at_most_once: ask.at_most_once, node: None }
+}
+
+fn jobs(Received { delivered, batches, .. }: Received) -> Vec<Job<Queue>> {
+    let job = |it: queue::Delivery| Job {
+        receipt: Receipt { id: it.id, delivery: it.delivery },
+        body: it.value,
+        items: it
+            .place
+            .iter()
+            .filter_map(|place| batches.get(&place.generation))
+            .flatten()
+            .map(|item| item.value.clone())
+            .collect(),
+        is_plain: it.until.is_some() && delivered.session.is_none(),
+    };
+    delivered.messages.into_iter().map(job).collect()
+}
+
+impl Source for Queue {
+    type Receipt = Receipt;
+
+    fn name(self) -> &'static str {
+        self.name
+    }
+
+    fn is_exclusive(self) -> bool {
+        self.single_active
+    }
+
+    fn may_lose(self) -> bool {
+        self.kind != Kind::Barrier
+    }
+
+    async fn receive(self, app: &App, caller: Caller, ask: Ask<Self>) -> Result<Vec<Job<Self>>, Fault> {
+        let (attach, private) = ask.ttl.map(session::private).unzip();
+        let patience =
+            Patience { attach: attach.unwrap_or(Attach::None), private, wait: Some(ask.wait), keep: false };
+        let (terms, acks) = (terms(ask, private.is_some()), Vec::from_iter(ask.ack));
+        let soon = app::receive(app, caller, patience, self.name.into(), terms, acks).await?;
+        Ok(jobs(awaited(soon).await?.outcome))
+    }
+
+    async fn consume(
+        self,
+        app: &App,
+        caller: Caller,
+        hold: Hold,
+        ask: Ask<Self>,
+        out: Out<Job<Self>>,
+    ) -> Result<(), Fault> {
+        let open = OpenSession::new(draw_session(), Millis(hold.ttl.as_millis()));
+        let wanted = Consume { queue: self.name.into(), terms: terms(ask, true), open, wait: None };
+        relay(app::consume(app, caller, hold, app.open_stream()?, wanted).await?.outcome, out, jobs).await
+    }
+
+    async fn settle(self, app: &App, caller: Caller, receipt: Receipt, how: Settle) -> Result<bool, Fault> {
+        let receipts = Receipts { queue: self.name.into(), receipts: vec![receipt], all: false };
+        let done = match how {
+            Settle::Ack => app::ack(app, caller, receipts).await,
+            Settle::Renew(visibility) => app::renew(app, caller, receipts, visibility).await,
+            Settle::Nack(topic::Nack { delay, uncounted, fatal, reason }) => {
+                let delay = (delay.0 > 0).then_some(delay);
+                app::nack(app, caller, receipts, Nack { delay, uncounted, fatal, reason }).await
+            }
+        };
+        Ok(done?.outcome.current == [true])
+    }
+
+    async fn left(self, app: &App, caller: Caller) -> Result<u64, Fault> {
+        let (_, it) = self.look(app, &caller).await?;
+        Ok(it.ready + it.blocked + it.delayed + it.in_flight)
+    }
+
+    fn logged(self, entry: &Entry) -> Option<Logged<Self>> {
+        let (operation, outcome) = on_queue(entry, self.name)?;
+        let (receipts, how) = match operation {
+            Operation::Receive(it) => (it.acks, Settle::Ack),
+            Operation::Ack(it) => (it.receipts, Settle::Ack),
+            Operation::Renew(it, visibility) => (it.receipts, Settle::Renew(visibility)),
+            Operation::Nack(it, Nack { delay, uncounted, fatal, reason }) => (
+                it.receipts,
+                Settle::Nack(topic::Nack { delay: delay.unwrap_or_default(), uncounted, fatal, reason }),
+            ),
+            _ => (Vec::new(), Settle::Ack),
+        };
+        let (current, handed) = match outcome? {
+            Outcome::Delivered(delivered) => {
+                (delivered.acked.clone(), jobs(Received { delivered, ..Received::default() }))
+            }
+            Outcome::Waiting(.., current) | Outcome::Settled(current, _) => (current, Vec::new()),
+            _ => return None,
+        };
+        Some(Logged { receipts: receipts.into_iter().zip(current).collect(), how, handed })
+    }
+}

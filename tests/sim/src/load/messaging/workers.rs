@@ -1,0 +1,258 @@
+//! Workers of a queue or a subscription. They wait, consume streams, settle late or never, and try old receipts.
+
+use std::cell::RefCell;
+use std::fmt::{self, Debug};
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_api::Span;
+use coracle_app::hold::{Frame, Held, Hold, Stream};
+use coracle_app::{App, Caller, Fault};
+use coracle_recipes::topic::{Nack, Settle};
+use coracle_store::{Idempotency, Millis, Value};
+use tokio::time::{sleep, timeout};
+
+use super::{AT_ONCE, PATIENCE, attempt};
+use crate::client::{Client, Out};
+use crate::ledger::Entry;
+use crate::scene::Scene;
+use crate::story::Time;
+use crate::verdict::{Verdict, Violation};
+
+/// Long enough for the places of vanished receivers to end with their sessions.
+const DRAIN: Duration = Duration::from_mins(1);
+
+/// What workers receive from. The calls run at a node.
+pub trait Source: Copy + 'static {
+    type Receipt: Copy + Eq + Debug;
+
+    fn name(self) -> &'static str;
+    /// One session receives at a time.
+    fn is_exclusive(self) -> bool;
+    /// Workers may receive at most once, and declare a message dead.
+    fn may_lose(self) -> bool;
+    async fn receive(self, app: &App, caller: Caller, ask: Ask<Self>) -> Result<Vec<Job<Self>>, Fault>;
+    async fn consume(
+        self,
+        app: &App,
+        caller: Caller,
+        hold: Hold,
+        ask: Ask<Self>,
+        out: Out<Job<Self>>,
+    ) -> Result<(), Fault>;
+    /// Whether the receipt was current.
+    async fn settle(
+        self,
+        app: &App,
+        caller: Caller,
+        receipt: Self::Receipt,
+        how: Settle,
+    ) -> Result<bool, Fault>;
+    /// How many messages are still to be worked on.
+    async fn left(self, app: &App, caller: Caller) -> Result<u64, Fault>;
+    fn logged(self, entry: &Entry) -> Option<Logged<Self>>;
+}
+
+/// How a worker receives.
+#[derive(Clone, Copy)]
+pub struct Ask<S: Source> {
+    pub max: u32,
+    pub wait: Span,
+    pub visibility: Option<Millis>,
+    /// Of a private session that the deliveries end with.
+    pub ttl: Option<Span>,
+    pub at_most_once: bool,
+    pub ack: Option<S::Receipt>,
+}
+
+/// One delivery.
+#[derive(Clone)]
+pub struct Job<S: Source> {
+    pub receipt: S::Receipt,
+    pub body: Value,
+    /// The items of the generation that it stands for, if it does.
+    pub items: Vec<Value>,
+    /// It comes back when its visibility ends, and has no session to end with.
+    pub is_plain: bool,
+}
+
+impl<S: Source> Debug for Job<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} with {:?}", self.body, self.receipt)
+    }
+}
+
+/// What the reply of an entry says about deliveries.
+pub struct Logged<S: Source> {
+    /// The receipts that it came with, and whether each was current.
+    pub receipts: Vec<(S::Receipt, bool)>,
+    pub how: Settle,
+    pub handed: Vec<Job<S>>,
+}
+
+/// Pass the deliveries of a stream on to its listener.
+pub async fn relay<H: Held, T>(
+    mut stream: Stream<H>,
+    out: Out<T>,
+    news: impl Fn(H::News) -> Vec<T>,
+) -> Result<(), Fault> {
+    while let Some(frames) = stream.next().await {
+        for frame in frames {
+            match frame {
+                Frame::Own(own) => news(own).into_iter().for_each(|it| out.say(it)),
+                Frame::Fault(fault) => return Err(fault),
+                _ => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The workers of one source, and what they were told.
+pub struct Workers<'a, S: Source> {
+    pub(super) scene: &'a Scene,
+    pub(super) source: S,
+    /// What nodes answered calls with, whether or not it arrived.
+    pub(super) said: Rc<RefCell<Vec<S::Receipt>>>,
+    /// What arrived, and whether on a stream.
+    pub got: RefCell<Vec<(Job<S>, bool)>>,
+    /// What workers were told is done.
+    pub(super) settled: RefCell<Vec<(S::Receipt, Settle)>>,
+    /// From when to when somebody waited and got nothing.
+    pub in_vain: RefCell<Vec<(Time, Time)>>,
+}
+
+impl<'a, S: Source> Workers<'a, S> {
+    pub fn new(scene: &'a Scene, source: S) -> Self {
+        let (said, got, settled, in_vain) = Default::default();
+        Self { scene, source, said, got, settled, in_vain }
+    }
+
+    /// For as long as the scene goes on.
+    pub async fn run(&self) {
+        let work = async |client: Client| {
+            let (dice, mut ack) = (&client.dice, None);
+            while self.scene.goes_on() {
+                let ask = Ask {
+                    max: dice.pick(&[1, 1, 3]),
+                    wait: Span::from_millis_saturating(dice.pick(&[0, 100, 1000, 2500])),
+                    visibility: dice.pick(&[None, Some(Millis(1000))]),
+                    ttl: Span::from_secs(1).filter(|_| self.source.is_exclusive() || dice.chance(0.2)),
+                    at_most_once: self.source.may_lose() && dice.chance(0.05),
+                    ack: None,
+                };
+                if dice.chance(if self.source.is_exclusive() { 0.5 } else { 0.08 }) {
+                    // A second stream under the key goes on with the session of the first.
+                    let key = client.key();
+                    for _ in 0..dice.draw(1..=2) {
+                        let listen =
+                            self.listen(&client, key.clone(), ask, async |it| self.work(&client, it).await);
+                        let _ = timeout(dice.millis(5..=2000), listen).await;
+                    }
+                } else {
+                    let mut receipts = self.receive(&client, Ask { ack, ..ask }).await;
+                    ack = receipts.pop_if(|_| dice.chance(0.2));
+                    for receipt in receipts {
+                        self.work(&client, receipt).await;
+                    }
+                }
+                dice.rest(0..=200).await;
+            }
+        };
+        self.scene.callers("worker", 2..=4, work).await;
+    }
+
+    /// In the calm, one careful worker finishes all that is left.
+    pub async fn drain(&self, rule: &'static str) -> Verdict {
+        let (client, source) = (self.scene.client("finisher"), self.source);
+        let ask =
+            Ask { max: 100, wait: AT_ONCE, visibility: None, ttl: None, at_most_once: false, ack: None };
+        let ack = async |receipt| {
+            let ack = async move |app, caller| source.settle(&app, caller, receipt, Settle::Ack).await;
+            client.insist(source.name(), format!("Ack {receipt:?}"), PATIENCE, ack).await;
+        };
+        let is_empty = async {
+            let left = async move |app, caller| source.left(&app, caller).await;
+            while client.call(source.name(), "what is left", PATIENCE, left).await.yes() != Some(&0) {
+                sleep(PATIENCE / 2).await;
+            }
+        };
+        let why = tokio::select! {
+            biased;
+            () = is_empty => return Ok(()),
+            () = self.listen(&client, client.key(), ask, ack) => "a stream of deliveries ends in the calm",
+            () = sleep(DRAIN) => "messages are left that no worker gets",
+        };
+        Err(Violation::new(rule, source.name(), why))
+    }
+
+    async fn receive(&self, client: &Client, ask: Ask<S>) -> Vec<S::Receipt> {
+        let (source, said) = (self.source, self.said.clone());
+        let request = async move |app, caller| {
+            let jobs = source.receive(&app, caller, ask).await?;
+            said.borrow_mut().extend(jobs.iter().map(|job| job.receipt));
+            Ok(jobs)
+        };
+        let Ask { max, wait, visibility, ttl, at_most_once, ack } = ask;
+        let what = format!(
+            "receive max={max} wait={wait} visibility={visibility:?} ttl={ttl:?} once={at_most_once} ack={ack:?}"
+        );
+        let call = attempt(client, source.name(), what, wait, request).await;
+        let Some(jobs) = call.yes() else { return Vec::new() };
+        self.in_vain.borrow_mut().extend(jobs.is_empty().then_some((call.asked, call.answered)));
+        self.got.borrow_mut().extend(jobs.iter().map(|job| (job.clone(), false)));
+        jobs.iter().map(|job| job.receipt).collect()
+    }
+
+    async fn listen(&self, client: &Client, key: Idempotency, ask: Ask<S>, work: impl AsyncFn(S::Receipt)) {
+        let (source, idempotency) = (self.source, Some(key));
+        let hold =
+            Hold { ttl: client.dice.millis(1000..=3000).into(), expire_at_once: client.dice.chance(0.5) };
+        let request = async move |app, caller, out| {
+            source.consume(&app, Caller { idempotency, ..caller }, hold, ask, out).await
+        };
+        let mut stream = client.stream(source.name(), format!("consume max={} {hold:?}", ask.max), request);
+        while let Some(Ok(job)) = stream.next().await {
+            let receipt = job.receipt;
+            self.got.borrow_mut().push((job, true));
+            work(receipt).await;
+        }
+    }
+
+    async fn work(&self, client: &Client, receipt: S::Receipt) {
+        let dice = &client.dice;
+        if dice.chance(0.15) {
+            // Some receipt of a little while ago, as a worker has that was paused.
+            let old = self.got.borrow().iter().nth_back(dice.draw(1..=3)).map(|(job, _)| job.receipt);
+            self.settle(
+                client,
+                old.unwrap_or(receipt),
+                dice.pick(&[Settle::Ack, Settle::Ack, Settle::Renew(None)]),
+            )
+            .await;
+        }
+        if dice.chance(0.1) {
+            dice.rest(0..=900).await;
+            self.settle(client, receipt, Settle::Renew(dice.pick(&[None, Some(Millis(1500))]))).await;
+        }
+        dice.rest(if dice.chance(0.05) { 800..=1600 } else { 0..=30 }).await;
+        let nack = Nack {
+            delay: Millis(dice.pick(&[0, 0, 300])),
+            uncounted: dice.chance(0.2),
+            fatal: self.source.may_lose() && dice.chance(0.1),
+            reason: "failed".into(),
+        };
+        match dice.draw(0..100) {
+            0..70 => self.settle(client, receipt, Settle::Ack).await,
+            70..95 => self.settle(client, receipt, Settle::Nack(nack)).await,
+            _ => client.tell(self.source.name(), format_args!("forgets {receipt:?}")),
+        }
+    }
+
+    async fn settle(&self, client: &Client, receipt: S::Receipt, how: Settle) {
+        let (source, asked) = (self.source, how.clone());
+        let request = async move |app, caller| source.settle(&app, caller, receipt, asked.clone()).await;
+        let call = attempt(client, source.name(), format!("{how:?} {receipt:?}"), AT_ONCE, request).await;
+        self.settled.borrow_mut().extend((call.yes() == Some(&true)).then_some((receipt, how)));
+    }
+}

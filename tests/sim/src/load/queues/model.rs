@@ -1,0 +1,286 @@
+//! A queue as a list of messages and a line of receivers. Whatever the product keeps an index for is searched here.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coracle_recipes::queue::{Config, Message, MessageId, Nack, Overflow, Receipt, Terms, Ticket};
+use coracle_store::{Level, Millis, Revision, SessionId, Timestamp, Value};
+
+#[derive(Clone, Default)]
+pub struct Model {
+    pub config: Config,
+    /// Of the entry that is applied, as are `revision` and `level`.
+    pub now: Timestamp,
+    pub revision: Revision,
+    pub level: Level,
+    pub messages: BTreeMap<MessageId, Kept>,
+    /// What each dead letter says, and how often it was delivered.
+    pub dead: BTreeMap<MessageId, (Value, u32)>,
+    pub line: BTreeMap<Ticket, Receiver>,
+    /// Receivers that were assigned something, and until when they may collect it.
+    pub called: BTreeMap<Ticket, (Receiver, Timestamp)>,
+    /// The one that may receive, with `single_active`.
+    consumer: Option<SessionId>,
+    /// The message of each `dedup_id`, and the end of its window.
+    known: BTreeMap<Box<str>, (MessageId, Timestamp)>,
+}
+
+#[derive(Clone)]
+pub struct Kept {
+    pub sent: Message,
+    pub state: State,
+    pub deliveries: u32,
+    expires: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    Ready,
+    Delayed(Timestamp),
+    /// It waits for its next try, and its group waits with it.
+    BackingOff(Timestamp),
+    Assigned {
+        delivery: Revision,
+        to: Ticket,
+    },
+    InFlight {
+        delivery: Revision,
+        until: Option<Timestamp>,
+        session: Option<SessionId>,
+    },
+}
+
+impl State {
+    /// The revision that handed the message out, if it is out.
+    pub fn delivery(self) -> Option<Revision> {
+        match self {
+            Self::Assigned { delivery, .. } | Self::InFlight { delivery, .. } => Some(delivery),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub struct Receiver {
+    pub session: Option<SessionId>,
+    pub terms: Terms,
+}
+
+/// What time brings. Things that are due at the same moment happen in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Due {
+    Delay(MessageId),
+    Visibility(MessageId, Option<SessionId>),
+    Uncollected(Ticket),
+    Ttl(MessageId),
+}
+
+impl Model {
+    /// What may be delivered, in order: the first of each group, unless another of that group is out.
+    pub fn ready(&self) -> Vec<MessageId> {
+        let out = self.messages.values().filter(|it| !matches!(it.state, State::Ready | State::Delayed(_)));
+        let mut taken: BTreeSet<_> = out.filter_map(|it| it.sent.group.as_ref()).collect();
+        let mut ready = self.those(|state| state == State::Ready);
+        ready.sort_by_key(|id| Reverse(self.messages[id].sent.priority));
+        ready.retain(|id| self.messages[id].sent.group.as_ref().is_none_or(|group| taken.insert(group)));
+        ready
+    }
+
+    pub fn those(&self, wanted: impl Fn(State) -> bool) -> Vec<MessageId> {
+        self.messages.iter().filter(|(_, it)| wanted(it.state)).map(|(id, _)| *id).collect()
+    }
+
+    pub fn kept(&mut self, id: MessageId) -> &mut Kept {
+        self.messages.get_mut(&id).expect("the model names only its own messages")
+    }
+
+    /// The message that this one repeats.
+    pub fn original(&self, message: &Message) -> Option<MessageId> {
+        let (id, until) = self.known.get(message.dedup_id.as_ref()?)?;
+        (*until > self.now).then_some(*id)
+    }
+
+    /// Add a message; false if the queue is full.
+    pub fn add(&mut self, id: MessageId, sent: Message) -> bool {
+        if self.config.max_length == Some(self.messages.len() as u64) {
+            let least = self.ready().into_iter().min_by_key(|id| self.messages[id].sent.priority);
+            let Some(least) = least.filter(|_| self.config.overflow == Overflow::DropOldest) else {
+                return false;
+            };
+            self.bury(least);
+        }
+        self.known
+            .extend(sent.dedup_id.clone().map(|name| (name, (id, self.now.after(self.config.dedup_window)))));
+        let state = if sent.delay.0 > 0 { State::Delayed(self.now.after(sent.delay)) } else { State::Ready };
+        let expires = sent.ttl.map(|ttl| self.now.after(ttl));
+        self.messages.insert(id, Kept { sent, state, deliveries: 0, expires });
+        true
+    }
+
+    fn bury(&mut self, id: MessageId) {
+        self.dead.extend(self.messages.remove(&id).map(|it| (id, (it.sent.value, it.deliveries))));
+    }
+
+    /// Drop a message if its ttl is over.
+    fn expire(&mut self, id: MessageId) -> bool {
+        self.messages[&id].expires.is_some_and(|at| at <= self.now) && self.messages.remove(&id).is_some()
+    }
+
+    /// Take the next message from the front, if it may go to this receiver.
+    pub fn take(&mut self, receiver: Receiver) -> Option<MessageId> {
+        let id = *self.ready().first().filter(|_| !self.config.paused && self.admits(receiver))?;
+        if self.expire(id) {
+            return self.take(receiver);
+        }
+        self.consumer = receiver.session.filter(|_| self.config.single_active);
+        self.kept(id).deliveries += 1;
+        Some(id)
+    }
+
+    fn admits(&self, receiver: Receiver) -> bool {
+        self.consumer.is_none() || self.consumer == receiver.session
+    }
+
+    /// Give what is ready to those who have waited longest.
+    pub fn assign(&mut self) {
+        if self.config.single_active && self.consumer.is_none() {
+            self.consumer = self.line.values().next().and_then(|first| first.session);
+        }
+        let collect_by = self.now.after(Millis(if self.level < Level::THREE { 15_000 } else { 1_000 }));
+        for (ticket, receiver) in self.line.clone() {
+            for _ in 0..receiver.terms.max {
+                let Some(id) = self.take(receiver) else { break };
+                self.kept(id).state = State::Assigned { delivery: self.revision, to: ticket };
+                self.line.remove(&ticket);
+                self.called.insert(ticket, (receiver, collect_by));
+            }
+        }
+    }
+
+    pub fn assigned(&self, ticket: Ticket) -> Vec<MessageId> {
+        self.those(|state| matches!(state, State::Assigned { to, .. } if to == ticket))
+    }
+
+    pub fn is_current(&self, receipt: Receipt) -> bool {
+        let state = self.messages.get(&receipt.id).map(|it| it.state);
+        matches!(state, Some(State::InFlight { delivery, .. }) if delivery == receipt.delivery)
+    }
+
+    pub fn finish(&mut self, id: MessageId) {
+        self.messages.remove(&id);
+    }
+
+    /// A delivery that only its session bounds stays so, unless a span is named.
+    pub fn renew(&mut self, id: MessageId, span: Option<Millis>) {
+        let end = self.now.after(span.unwrap_or(self.config.visibility));
+        if let State::InFlight { until, .. } = &mut self.kept(id).state {
+            *until = (until.is_some() || span.is_some()).then_some(end);
+        }
+    }
+
+    /// A delivery has failed: the message goes back to its place, waits, or dies.
+    pub fn fail(&mut self, id: MessageId, how: &Nack) {
+        if self.expire(id) {
+            return;
+        }
+        self.kept(id).deliveries -= u32::from(how.uncounted);
+        let failures = self.kept(id).deliveries;
+        if how.fatal || (!how.uncounted && (1..=failures).contains(&self.config.max_deliveries)) {
+            return self.bury(id);
+        }
+        let backoff = self.config.retry.filter(|_| !how.uncounted);
+        let backoff = backoff
+            .map(|it| Millis(it.min.0 * u64::from(it.factor.saturating_pow(failures - 1))).min(it.max));
+        let until = how.delay.or(backoff).map(|delay| self.now.after(delay));
+        self.kept(id).state = until.map_or(State::Ready, State::BackingOff);
+    }
+
+    fn give_back(&mut self, ids: Vec<MessageId>, uncounted: bool) {
+        for id in ids {
+            self.fail(id, &Nack { uncounted, ..Nack::default() });
+        }
+    }
+
+    /// A receiver waits no more. Nobody has seen what it was assigned.
+    pub fn leave(&mut self, ticket: Ticket) {
+        self.line.remove(&ticket);
+        self.called.remove(&ticket);
+        self.give_back(self.assigned(ticket), true);
+    }
+
+    /// A session has ended. Its deliveries count as failures unless it was closed.
+    pub fn end(&mut self, session: SessionId, was_closed: bool) {
+        self.give_back(self.held_by(session), was_closed);
+        self.recall(session);
+        self.line.retain(|_, it| it.session != Some(session));
+        self.consumer.take_if(|it| *it == session);
+    }
+
+    fn held_by(&self, holder: SessionId) -> Vec<MessageId> {
+        self.those(|state| matches!(state, State::InFlight { session, .. } if session == Some(holder)))
+    }
+
+    /// The receivers of a session lose what they were assigned, and stand in line again.
+    fn recall(&mut self, session: SessionId) {
+        for (ticket, (receiver, _)) in self.called.clone() {
+            if receiver.session == Some(session) {
+                self.leave(ticket);
+                self.line.insert(ticket, receiver);
+            }
+        }
+    }
+
+    /// The one consumer let a message time out: the next in line takes over, if there is one.
+    fn depose(&mut self, session: SessionId) {
+        let Some(next) = self.line.values().find(|it| it.session != Some(session)) else { return };
+        self.consumer = next.session;
+        self.give_back(self.held_by(session), true);
+        if self.level >= Level::TWO {
+            self.recall(session);
+        }
+    }
+
+    /// Do what is due, one thing after the other.
+    pub fn advance(&mut self) {
+        while let Some((_, due)) = self.next().filter(|(at, _)| *at <= self.now) {
+            match due {
+                Due::Delay(id) => self.kept(id).state = State::Ready,
+                Due::Ttl(id) => self.finish(id),
+                Due::Visibility(id, session) => {
+                    self.fail(id, &Nack::default());
+                    if let Some(session) = session.filter(|_| session == self.consumer) {
+                        self.depose(session);
+                    }
+                }
+                Due::Uncollected(ticket) => {
+                    // Its node seems to be down, so all who wait there leave the line.
+                    let node = self.called[&ticket].0.terms.node;
+                    self.line.retain(|_, it| node.is_none() || it.terms.node != node);
+                    self.leave(ticket);
+                }
+            }
+            self.assign();
+        }
+    }
+
+    /// For how long something has been due.
+    pub fn overdue(&self) -> Option<Duration> {
+        self.now.0.checked_sub(self.next()?.0.0).map(Duration::from_millis)
+    }
+
+    fn next(&self) -> Option<(Timestamp, Due)> {
+        let of_messages = self.messages.iter().filter_map(|(&id, it)| {
+            let ttl = it.expires.map(|at| (at, Due::Ttl(id)));
+            match it.state {
+                State::Ready => ttl,
+                State::Delayed(at) | State::BackingOff(at) => {
+                    ttl.into_iter().chain([(at, Due::Delay(id))]).min()
+                }
+                State::Assigned { .. } => None,
+                State::InFlight { until, session, .. } => Some((until?, Due::Visibility(id, session))),
+            }
+        });
+        of_messages.chain(self.called.iter().map(|(ticket, (_, at))| (*at, Due::Uncollected(*ticket)))).min()
+    }
+}

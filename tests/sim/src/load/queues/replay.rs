@@ -1,0 +1,300 @@
+//! The log, entry by entry, beside the model: both must answer, hand out, remove and count the same.
+
+use std::collections::BTreeSet;
+
+use coracle_recipes::queue::{
+    Config, Delivery, Message, MessageId, Operation, Outcome, Receipt, Receive, Sent, Statistics, Ticket,
+};
+use coracle_store::{Attach, Revision};
+
+use super::NAME;
+use super::model::{Model, Receiver, State};
+use crate::ledger::Entry;
+use crate::load::messaging::{PATIENCE, Queue, advances, ended, on_queue};
+use crate::scene::Scene;
+use crate::verdict::{Verdict, Violation, ensure};
+
+/// What a queue counts at a revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Counts {
+    at: Revision,
+    ready: u64,
+    blocked: u64,
+    delayed: u64,
+    in_flight: u64,
+    dead: u64,
+    waiting: u64,
+}
+
+impl Counts {
+    pub fn shown(at: Revision, shown: &Statistics) -> Self {
+        let Statistics { ready, blocked, delayed, in_flight, dead, waiting, .. } = *shown;
+        Self { at, ready, blocked, delayed, in_flight, dead, waiting }
+    }
+
+    fn of(model: &Model) -> Self {
+        let count = |wanted: fn(State) -> bool| model.those(wanted).len() as u64;
+        let ready = model.ready().len() as u64;
+        Self {
+            at: model.revision,
+            ready,
+            blocked: count(|state| state == State::Ready) - ready,
+            delayed: count(|state| matches!(state, State::Delayed(_) | State::BackingOff(_))),
+            in_flight: count(|state| state.delivery().is_some()),
+            dead: model.dead.len() as u64,
+            waiting: model.line.len() as u64,
+        }
+    }
+}
+
+/// See the module.
+pub struct Replay<'a> {
+    scene: &'a Scene,
+    queue: Queue,
+    model: Model,
+}
+
+impl<'a> Replay<'a> {
+    /// The model at the end of the log.
+    pub fn run(scene: &'a Scene, queue: Queue, config: Config, looks: &[Counts]) -> Result<Model, Violation> {
+        let mut replay = Self { scene, queue, model: Model::default() };
+        replay.model.config = config;
+        for entry in &scene.ledger().entries {
+            replay.apply(entry).map_err(|violation| violation.during(entry))?;
+            for shown in looks.iter().filter(|it| it.at == entry.revision) {
+                let expected = Counts::of(&replay.model);
+                ensure!(
+                    *shown == expected,
+                    "Q8",
+                    NAME,
+                    "the queue shows {shown:?}, and its log makes {expected:?}"
+                );
+            }
+        }
+        Ok(replay.model)
+    }
+
+    fn apply(&mut self, entry: &Entry) -> Verdict {
+        let model = &mut self.model;
+        (model.now, model.revision, model.level) = (entry.time, entry.revision, entry.level);
+        if let Some((operation, outcome)) = on_queue(entry, NAME) {
+            self.operate(operation, outcome)?;
+        } else if advances(entry) {
+            self.model.advance();
+        }
+        let model = &mut self.model;
+        for (session, was_closed) in ended(entry) {
+            model.end(session, was_closed);
+        }
+        model.assign();
+
+        let expected = BTreeSet::from_iter(model.those(|state| state.delivery() == Some(entry.revision)));
+        let handed = self.queue.messages(entry, "received");
+        if let Some(id) = handed.difference(&expected).next() {
+            return Err(self.out_of_turn(*id));
+        }
+        ensure!(
+            entry.change.is_none() || handed == expected,
+            "Q5",
+            NAME,
+            "receivers wait, and do not get {expected:?}"
+        );
+        for id in self.queue.messages(entry, "removed") {
+            ensure!(
+                !model.messages.contains_key(&id),
+                "Q1",
+                NAME,
+                "{id} is removed, and nobody has finished it"
+            );
+        }
+        let late =
+            model.overdue().filter(|_| self.scene.was_quiet(entry.at.saturating_sub(PATIENCE), entry.at));
+        ensure!(
+            late.is_none_or(|late| late < PATIENCE),
+            "Q5",
+            NAME,
+            "a delay or a visibility has been over for {late:?}"
+        );
+        Ok(())
+    }
+
+    fn operate(&mut self, operation: Operation, outcome: Option<Outcome>) -> Verdict {
+        let model = &mut self.model;
+        match (operation, outcome) {
+            (Operation::Send(it), Some(Outcome::Sent(sent))) => self.send(it.messages, &sent)?,
+            (Operation::Send(it), None) => {
+                let (mut trial, revision) = (model.clone(), Revision(u64::MAX));
+                let fits = |(number, it)| {
+                    trial.original(&it).is_some() || trial.add(MessageId { revision, number }, it)
+                };
+                ensure!(
+                    !(0..).zip(it.messages).all(fits),
+                    "Q8",
+                    NAME,
+                    "a send is refused that there is room for"
+                );
+                self.scene.count("queues: refused as full");
+            }
+            (Operation::Receive(wanted), Some(Outcome::Delivered(got))) => {
+                self.receive(&wanted, &got.acked, &got.messages, None)?;
+            }
+            (Operation::Receive(wanted), Some(Outcome::Waiting(ticket, _, acked))) => {
+                self.receive(&wanted, &acked, &[], Some(ticket))?;
+            }
+            (Operation::Collect(_, ticket), Some(Outcome::Delivered(got)))
+                if model.called.contains_key(&ticket) =>
+            {
+                let (mut assigned, (receiver, _)) = (model.assigned(ticket), model.called[&ticket]);
+                model.called.remove(&ticket);
+                for delivery in &got.messages {
+                    let at = assigned
+                        .iter()
+                        .position(|id| *id == delivery.id)
+                        .ok_or_else(|| self.out_of_turn(delivery.id))?;
+                    assigned.remove(at);
+                    self.deliver(delivery, receiver)?;
+                    self.scene.count("queues: delivered after a wait");
+                }
+                ensure!(assigned.is_empty(), "Q1", NAME, "a receiver collects, and {assigned:?} is missing");
+            }
+            (Operation::Collect(_, ticket), None | Some(Outcome::Waiting(..)))
+                if !model.called.contains_key(&ticket) => {}
+            (Operation::Leave(_, ticket), Some(_)) => model.leave(ticket),
+            (Operation::Ack(it), Some(Outcome::Settled(current, _))) => {
+                self.settle(&it.receipts, &current, Model::finish)?;
+            }
+            (Operation::Nack(it, how), Some(Outcome::Settled(current, _))) => {
+                self.settle(&it.receipts, &current, |model, id| model.fail(id, &how))?;
+            }
+            (Operation::Renew(it, span), Some(Outcome::Settled(current, _))) => {
+                self.settle(&it.receipts, &current, |model, id| model.renew(id, span))?;
+            }
+            (Operation::Pause(_, paused), Some(_)) => model.config.paused = paused,
+            (Operation::Purge(_, until, in_flight), Some(_)) => {
+                model
+                    .messages
+                    .retain(|id, it| id.revision > until || (it.state.delivery().is_some() && !in_flight));
+            }
+            (operation, outcome) => {
+                return Err(Violation::new(
+                    "Q1",
+                    NAME,
+                    format_args!("{operation:?} is answered with {outcome:?}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, messages: Vec<Message>, sent: &[Sent]) -> Verdict {
+        for (message, sent) in messages.into_iter().zip(sent) {
+            let original = self.model.original(&message);
+            ensure!(
+                original == sent.duplicate.then_some(sent.id),
+                "Q1",
+                NAME,
+                "{:?} repeats {original:?}, and is {sent:?}",
+                message.value
+            );
+            ensure!(
+                sent.duplicate || self.model.add(sent.id, message),
+                "Q8",
+                NAME,
+                "the full queue takes {}",
+                sent.id
+            );
+            self.scene.count(if sent.duplicate { "queues: duplicates" } else { "queues: sent" });
+        }
+        Ok(())
+    }
+
+    fn receive(
+        &mut self,
+        wanted: &Receive,
+        acked: &[bool],
+        got: &[Delivery],
+        ticket: Option<Ticket>,
+    ) -> Verdict {
+        self.settle(&wanted.acks, acked, Model::finish)?;
+        self.model.assign();
+        let session = match &wanted.attach {
+            Attach::Session(id) => Some(*id),
+            Attach::Private(open) => Some(open.id),
+            Attach::None | Attach::Keep => None,
+        };
+        let receiver = Receiver { session, terms: wanted.terms };
+        for delivery in got {
+            if self.model.take(receiver) != Some(delivery.id) {
+                return Err(self.out_of_turn(delivery.id));
+            }
+            self.deliver(delivery, receiver)?;
+        }
+        if got.len() < wanted.terms.max as usize {
+            let ready = self.model.take(receiver);
+            ensure!(ready.is_none(), "Q5", NAME, "a receiver has room, and does not get {ready:?}");
+        }
+        self.model.line.extend(ticket.map(|ticket| (ticket, receiver)));
+        Ok(())
+    }
+
+    fn deliver(&mut self, got: &Delivery, Receiver { session, terms }: Receiver) -> Verdict {
+        let (model, id) = (&mut self.model, got.id);
+        let visibility = terms.visibility.or((!terms.bound).then_some(model.config.visibility));
+        let until = visibility.filter(|_| !terms.at_most_once).map(|span| model.now.after(span));
+        let kept = model.kept(id);
+        ensure!(
+            got.value == kept.sent.value,
+            "Q2",
+            NAME,
+            "{id} was sent as {:?} and comes as {:?}",
+            kept.sent.value,
+            got.value
+        );
+        ensure!(got.until == until, "Q4", NAME, "{id} is handed out until {:?}, not {until:?}", got.until);
+        ensure!(
+            got.deliveries == kept.deliveries,
+            "Q5",
+            NAME,
+            "delivery {} of {id} is counted as {}",
+            kept.deliveries,
+            got.deliveries
+        );
+        kept.state =
+            State::InFlight { delivery: got.delivery, until, session: session.filter(|_| terms.bound) };
+        if terms.at_most_once {
+            model.finish(id);
+        }
+        self.scene.count(if got.deliveries > 1 { "queues: delivered again" } else { "queues: delivered" });
+        Ok(())
+    }
+
+    fn settle(
+        &mut self,
+        receipts: &[Receipt],
+        current: &[bool],
+        effect: impl Fn(&mut Model, MessageId),
+    ) -> Verdict {
+        for (&receipt, &is_taken) in receipts.iter().zip(current) {
+            if self.model.is_current(receipt) {
+                ensure!(is_taken, "Q4", NAME, "{receipt:?} is refused before its delivery is over");
+                effect(&mut self.model, receipt.id);
+            } else {
+                ensure!(!is_taken, "Q7", NAME, "{receipt:?} is accepted after its delivery is over");
+                self.scene.count("queues: stale receipts");
+            }
+        }
+        Ok(())
+    }
+
+    /// Which rule it breaks to hand this message out now.
+    fn out_of_turn(&self, id: MessageId) -> Violation {
+        let (rule, why) = match self.model.messages.get(&id).map(|it| it.state) {
+            None => ("Q3", "after it was finished"),
+            Some(State::Assigned { .. } | State::InFlight { .. }) => ("Q4", "while another receiver has it"),
+            Some(State::Delayed(_) | State::BackingOff(_)) => ("Q7", "before its delay is over"),
+            Some(State::Ready) if self.model.ready().contains(&id) => ("Q6", "before its turn"),
+            Some(State::Ready) => ("Q6", "while another of its group comes first"),
+        };
+        Violation::new(rule, NAME, format_args!("{id} is handed out {why}"))
+    }
+}

@@ -1,0 +1,88 @@
+//! Two topics with publishers, readers and one subscription (P1 to P3). Most lives keep so little that readers miss some.
+
+mod cursor;
+mod model;
+mod readers;
+mod subscription;
+
+use coracle_app::topic as app;
+use coracle_recipes::topic::{Draft, Operation, Overflow, Publish, Retention};
+use coracle_store::{ContentType, Millis};
+use futures::future::join3;
+
+use super::messaging::{AT_ONCE, Sending, Workers, achieve, attempt, body, sent_once};
+use crate::client::Client;
+use crate::scene::Scene;
+use crate::verdict::Verdict;
+use model::{Model, on_topics};
+use readers::Reader;
+use subscription::Subscription;
+
+/// The subject of the story: readers of the pattern have to do with both topics.
+const NAME: &str = "news";
+const TOPICS: [&str; 2] = ["news.home", "news.abroad"];
+/// What is read and subscribed to.
+const SUBJECTS: [&str; 2] = ["news.home", "news.*"];
+
+pub async fn run(scene: Scene) -> Verdict {
+    let (dice, owner) = (&scene.dice, scene.client("editor"));
+    for topic in TOPICS {
+        let max_age = dice.chance(0.3).then(|| Millis(dice.draw(300..=3000)));
+        let retention = Retention {
+            max_age,
+            max_bytes: None,
+            max_messages: dice.pick(&[None, Some(3), Some(3), Some(10)]),
+            max_per_key: dice.chance(0.2).then_some(1),
+            overflow: if max_age.is_some() && dice.chance(0.3) {
+                Overflow::Reject
+            } else {
+                Overflow::DropOldest
+            },
+        };
+        let what = format!("{topic} {retention:?}");
+        let request =
+            async move |app, caller| app::configure(&app, caller, topic, retention.clone()).await.map(drop);
+        achieve(&owner, NAME, what, request).await;
+    }
+    let subscription = Subscription::make(&owner).await;
+    let workers = Workers::new(&scene, subscription);
+    let publishers = scene.callers("publisher", 1..=2, async |client| publish(&scene, &client).await);
+    let readers = scene.callers("follower", 1..=3, async |client| Reader::run(&scene, &client).await);
+    let (sends, readers, ()) = join3(publishers, readers, workers.run()).await;
+    let drained = workers.drain("P2").await;
+
+    let model = Model::replay(&scene)?;
+    sent_once(&scene, ("P1", NAME), &sends.concat(), |entry| match on_topics(entry)? {
+        (Operation::Publish(publish), Some(_)) => Some(publish.messages[0].body.clone()),
+        _ => None,
+    })?;
+    readers.iter().try_for_each(|reader| reader.judge(&scene, &model))?;
+    cursor::replay(&scene, &model, subscription, &workers.in_vain.take())?;
+    workers.judge()?;
+    drained
+}
+
+async fn publish(scene: &Scene, client: &Client) -> Vec<Sending> {
+    let (dice, mut sends) = (&client.dice, Vec::new());
+    while scene.goes_on() {
+        let draft = |part| Draft {
+            key: dice.pick(&[None, Some("sport"), Some("weather")]).filter(|_| part == 0).map(Into::into),
+            ttl: None,
+            headers: Vec::new(),
+            content_type: ContentType::Binary,
+            body: body(client, format_args!("{}.{part}", sends.len())),
+            dead: None,
+        };
+        let (topic, messages) =
+            (dice.pick(&TOPICS), (0..dice.pick(&[1, 1, 3])).map(draft).collect::<Vec<_>>());
+        let first = messages[0].body.clone();
+        let what =
+            format!("publish {} to {topic}, first {first:?} key={:?}", messages.len(), messages[0].key);
+        let publish = Publish { topic: topic.into(), messages, expect_last_seq: None };
+        let request =
+            async move |app, caller| Ok(app::publish(&app, caller, publish.clone()).await?.revision);
+        sends.push((first, attempt(client, NAME, what, AT_ONCE, request).await));
+        dice.rest(0..=dice.pick(&[20, 600, 1500])).await;
+    }
+    sends
+}

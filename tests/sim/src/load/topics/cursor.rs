@@ -1,0 +1,189 @@
+//! The subscription as one state for each message, beside the log: it delivers in order until a message is finished (P2).
+
+use coracle_recipes::topic::{Nack, Operation, Outcome, Receipt, Receive, Received, Settle, is_pattern};
+use coracle_store::{Level, SessionId, Timestamp};
+
+use super::NAME;
+use super::model::{Model, Published, on_topics};
+use super::subscription::{Subscription, VISIBILITY};
+use crate::ledger::Entry;
+use crate::load::messaging::{PATIENCE, Source, advances, ended};
+use crate::scene::Scene;
+use crate::story::Time;
+use crate::verdict::{Verdict, ensure};
+
+struct Cursor<'a> {
+    scene: &'a Scene,
+    subscription: Subscription,
+    letters: Vec<Letter<'a>>,
+    /// Of an exclusive subscription.
+    consumer: Option<SessionId>,
+}
+
+struct Letter<'a> {
+    message: &'a Published,
+    state: State,
+    deliveries: u64,
+    /// Its loss was told, or need not be.
+    is_excused: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Due,
+    Out { receipt: Receipt, until: Option<Timestamp>, session: Option<SessionId> },
+    Delayed(Timestamp),
+    Finished,
+}
+
+/// `in_vain`: from when to when workers waited and got nothing.
+pub fn replay(scene: &Scene, model: &Model, subscription: Subscription, in_vain: &[(Time, Time)]) -> Verdict {
+    let letters = model.of(subscription.subject).into_iter();
+    let letters = letters.map(|message| Letter {
+        message,
+        state: State::Due,
+        deliveries: 0,
+        is_excused: !message.is_loss,
+    });
+    let mut cursor = Cursor { scene, subscription, letters: letters.collect(), consumer: None };
+    // The first message that a worker could have, and since when.
+    let mut first = (None, Time::ZERO);
+    for entry in &scene.ledger().entries {
+        cursor.apply(entry).map_err(|violation| violation.during(entry))?;
+        let next = cursor
+            .letters
+            .iter()
+            .find(|it| it.is_ready(entry) && cursor.consumer.is_none())
+            .map(|it| &it.message.body);
+        if next != first.0
+            && let (Some(body), since) = std::mem::replace(&mut first, (next, entry.at))
+        {
+            let slept = |(from, to): &(Time, Time)| {
+                since.max(*from) + PATIENCE / 2 < entry.at.min(*to) && scene.was_quiet(*from, *to)
+            };
+            ensure!(
+                !in_vain.iter().any(slept),
+                "P2",
+                NAME,
+                "{body:?} is ready from {since:?} to {:?}, and a worker waits in vain",
+                entry.at
+            );
+        }
+    }
+    Ok(())
+}
+
+impl Letter<'_> {
+    fn is_ready(&self, entry: &Entry) -> bool {
+        self.state == State::Due && self.message.is_kept_at(entry.revision)
+    }
+
+    fn fail(&mut self, how: &Nack, max_deliveries: u64, now: Timestamp) {
+        self.deliveries -= u64::from(how.uncounted);
+        self.state = match how.delay {
+            _ if how.fatal || (1..=self.deliveries).contains(&max_deliveries) => State::Finished,
+            delay if delay.0 > 0 => State::Delayed(now.after(delay)),
+            _ => State::Due,
+        };
+    }
+}
+
+impl Cursor<'_> {
+    fn apply(&mut self, entry: &Entry) -> Verdict {
+        let (most, now) = (self.subscription.max_deliveries, entry.time);
+        if let Some(logged) = self.subscription.logged(entry) {
+            logged.receipts.iter().try_for_each(|it| self.settle(*it, &logged.how, now))?;
+        }
+        if let Some((Operation::Receive(asked), Some(Outcome::Received(got)))) = on_topics(entry) {
+            self.receive(entry, &asked, &got)?;
+        }
+        for it in self.letters.iter_mut().filter(|_| advances(entry)) {
+            if matches!(it.state, State::Out { until: Some(at), .. } | State::Delayed(at) if at <= now) {
+                it.fail(&Nack::default(), most, now);
+            }
+        }
+        for (id, was_closed) in ended(entry) {
+            let how = Nack { uncounted: was_closed && entry.level >= Level::TWO, ..Nack::default() };
+            let held = self
+                .letters
+                .iter_mut()
+                .filter(|it| matches!(it.state, State::Out { session, .. } if session == Some(id)));
+            held.for_each(|it| it.fail(&how, most, now));
+            self.consumer.take_if(|it| *it == id);
+        }
+        Ok(())
+    }
+
+    fn settle(&mut self, (shown, is_taken): (Receipt, bool), how: &Settle, now: Timestamp) -> Verdict {
+        let letter = self
+            .letters
+            .iter_mut()
+            .find(|it| matches!(it.state, State::Out { receipt, .. } if receipt == shown));
+        let Some(letter) = letter else {
+            ensure!(!is_taken, "P2", NAME, "{shown:?} is accepted after its delivery is over");
+            return Ok(());
+        };
+        ensure!(is_taken, "P2", NAME, "{shown:?} is refused before its delivery is over");
+        match (how, &mut letter.state) {
+            (Settle::Nack(how), _) => letter.fail(how, self.subscription.max_deliveries, now),
+            (Settle::Renew(span), State::Out { until, .. }) => {
+                *until = Some(now.after(span.unwrap_or(VISIBILITY)));
+            }
+            (_, state) => *state = State::Finished,
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, entry: &Entry, asked: &Receive, got: &Received) -> Verdict {
+        let (session, subject) = (got.session, self.subscription.subject);
+        ensure!(
+            self.consumer.is_none() || self.consumer == session,
+            "P2",
+            NAME,
+            "{session:?} receives beside {:?}",
+            self.consumer
+        );
+        self.consumer = session.filter(|_| self.subscription.is_exclusive());
+        let until =
+            asked.visibility.or(session.is_none().then_some(VISIBILITY)).map(|span| entry.time.after(span));
+        // The cursor of a pattern may stand within a revision, and a gap begins where the cursor stands.
+        let gap = got.gap.map(|(from, to)| (from.saturating_sub(is_pattern(subject).into()), to));
+        let (mut deliveries, mut room) = (got.deliveries.iter(), asked.max);
+        for it in self.letters.iter_mut().take_while(|it| it.message.revision <= entry.revision) {
+            let body = &it.message.body;
+            if !it.message.is_kept_at(entry.revision) {
+                // Level 1 tells of a loss by its position alone, which misses some.
+                it.is_excused |=
+                    gap.is_some_and(|gap| it.message.is_in(subject, gap)) || entry.level < Level::TWO;
+                ensure!(
+                    it.is_excused || it.state != State::Due || room == 0,
+                    "P2",
+                    NAME,
+                    "the subscription goes past the lost {body:?} without a gap"
+                );
+            } else if it.state == State::Due && room > 0 {
+                (room, it.deliveries) = (room - 1, it.deliveries + 1);
+                let delivery = deliveries.next();
+                let told = delivery.map(|it| (&it.message.body, it.deliveries));
+                ensure!(
+                    told == Some((body, it.deliveries)),
+                    "P2",
+                    NAME,
+                    "delivery {} of {body:?} is due, and a worker gets {told:?}",
+                    it.deliveries
+                );
+                let kept = delivery.filter(|_| !asked.ack);
+                it.state =
+                    kept.map_or(State::Finished, |it| State::Out { receipt: it.receipt, until, session });
+                self.scene.count(if it.deliveries > 1 {
+                    "topics: delivered again"
+                } else {
+                    "topics: delivered"
+                });
+            }
+        }
+        let extra = deliveries.next().map(|it| &it.message.body);
+        ensure!(extra.is_none(), "P2", NAME, "a worker gets {extra:?}, which is not due");
+        Ok(())
+    }
+}

@@ -1,0 +1,129 @@
+//! The topics as one list of all that was ever published. Numbers have no holes, and a message goes only by a bound.
+
+use std::collections::BTreeMap;
+
+use coracle_recipes::topic::{Operation, Outcome, Overflow, Publish, Retention, is_pattern};
+use coracle_recipes::{self as recipes, Verb};
+use coracle_store::{Revision, Timestamp, Value};
+
+use super::{NAME, TOPICS};
+use crate::ledger::Entry;
+use crate::load::messaging::{asked, described};
+use crate::scene::Scene;
+use crate::verdict::{Verdict, Violation, ensure};
+
+#[derive(Default)]
+pub struct Model {
+    messages: Vec<Published>,
+    bounds: BTreeMap<Box<str>, Retention>,
+}
+
+pub struct Published {
+    pub seq: u64,
+    pub revision: Revision,
+    pub body: Value,
+    /// The revision that dropped it.
+    pub gone: Option<Revision>,
+    /// Whoever has not read it must be told. Not so if a newer value of its key took its place.
+    pub is_loss: bool,
+    topic: Box<str>,
+    key: Option<Box<str>>,
+    time: Timestamp,
+}
+
+impl Published {
+    /// As the readers of a subject count.
+    pub fn position(&self, subject: &str) -> u64 {
+        if is_pattern(subject) { self.revision.0 } else { self.seq }
+    }
+
+    pub fn is_in(&self, subject: &str, (from, to): (u64, u64)) -> bool {
+        (from + 1..=to).contains(&self.position(subject))
+    }
+
+    pub fn is_kept_at(&self, revision: Revision) -> bool {
+        self.revision <= revision && self.gone.is_none_or(|gone| revision < gone)
+    }
+}
+
+/// What an entry asked of topics, and the outcome unless it was refused.
+pub fn on_topics(entry: &Entry) -> Option<(Operation, Option<Outcome>)> {
+    let (recipes::Operation::Topic(operation), outcome) = asked(entry)? else { return None };
+    Some((operation, outcome.and_then(Operation::outcome)))
+}
+
+impl Model {
+    pub fn replay(scene: &Scene) -> Result<Self, Violation> {
+        let mut model = Self::default();
+        for entry in &scene.ledger().entries {
+            model.apply(entry).map_err(|violation| violation.during(entry))?;
+        }
+        Ok(model)
+    }
+
+    /// The messages of a topic or of the pattern, in order.
+    pub fn of(&self, subject: &str) -> Vec<&Published> {
+        self.messages.iter().filter(|it| is_pattern(subject) || *it.topic == *subject).collect()
+    }
+
+    fn apply(&mut self, entry: &Entry) -> Verdict {
+        match on_topics(entry) {
+            Some((Operation::Configure(topic, Some(bounds)), Some(_))) => {
+                self.bounds.insert(topic, bounds);
+            }
+            Some((Operation::Publish(publish), Some(outcome))) => self.publish(entry, publish, &outcome)?,
+            _ => {}
+        }
+        for dropped in described(entry, "dropped").filter(|it| TOPICS.contains(&&*it.name)) {
+            let (topic, seq) = (&*dropped.name, dropped.item.and_then(|seq| seq.parse().ok()));
+            for it in self
+                .messages
+                .iter_mut()
+                .filter(|it| *it.topic == *topic && Some(it.seq) == seq && it.gone.is_none())
+            {
+                let is_old = self.bounds[topic].max_age.is_some_and(|age| it.time.after(age) <= entry.time);
+                ensure!(is_old, "P1", NAME, "{:?} is dropped within the bounds of {topic}", it.body);
+                (it.gone, it.is_loss) = (Some(entry.revision), true);
+            }
+        }
+        Ok(())
+    }
+
+    fn publish(
+        &mut self,
+        entry: &Entry,
+        Publish { topic, messages, .. }: Publish,
+        outcome: &Outcome,
+    ) -> Verdict {
+        let (last, bounds, revision) = (self.of(&topic).len() as u64, &self.bounds[&topic], entry.revision);
+        let expected = Outcome::Published(last + 1, last + messages.len() as u64);
+        ensure!(*outcome == expected, "P1", NAME, "{topic} answers {outcome:?}, not {expected:?}");
+        self.messages.extend((last + 1..).zip(messages).map(|(seq, it)| Published {
+            seq,
+            revision,
+            body: it.body,
+            gone: None,
+            is_loss: false,
+            topic: topic.clone(),
+            key: it.key,
+            time: entry.time,
+        }));
+        let mut kept = Vec::new();
+        for it in self.messages.iter_mut().rev().filter(|it| it.topic == topic && it.gone.is_none()) {
+            if bounds.max_per_key.is_some() && it.key.is_some() && kept.contains(&it.key) {
+                it.gone = Some(revision);
+            } else if bounds.max_messages == Some(kept.len() as u64) {
+                ensure!(
+                    bounds.overflow == Overflow::DropOldest,
+                    "P1",
+                    NAME,
+                    "{topic} is full and takes more"
+                );
+                (it.gone, it.is_loss) = (Some(revision), true);
+            } else {
+                kept.push(it.key.clone());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,242 @@
+//! Readers that keep their own place. They follow streams and read pages, stay away for a while, and go on at any node.
+
+use std::time::Duration;
+
+use coracle_api::Span;
+use coracle_app::follow::Frame;
+use coracle_app::read::Freshness;
+use coracle_app::topic::{self as app, Begin, Wanted};
+use coracle_app::{App, Caller, Fault};
+use coracle_recipes::topic::Found;
+use coracle_store::{Revision, Value};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::model::{Model, Published};
+use super::{NAME, SUBJECTS};
+use crate::client::{Client, Out, awaited};
+use crate::load::messaging::{PATIENCE, attempt};
+use crate::scene::Scene;
+use crate::story::{self, Time};
+use crate::verdict::{Verdict, ensure};
+
+/// A page, or a frame of a stream.
+#[derive(Debug, Clone, Default)]
+struct News {
+    gap: Option<(u64, u64)>,
+    messages: Vec<(u64, Value)>,
+    /// Where to go on.
+    after: u64,
+    /// Nothing more was published up to this revision.
+    complete: Option<Revision>,
+}
+
+/// See the module.
+pub struct Reader {
+    name: String,
+    subject: &'static str,
+    news: Vec<(Time, News)>,
+    /// From when to when it waited for messages.
+    listened: Vec<(Time, Time)>,
+}
+
+impl Reader {
+    pub async fn run(scene: &Scene, client: &Client) -> Self {
+        let (dice, subject) = (&client.dice, client.dice.pick(&SUBJECTS));
+        let mut reader = Self { name: client.name.clone(), subject, news: Vec::new(), listened: Vec::new() };
+        while scene.goes_on() {
+            let after = reader.news.last().map_or(0, |(_, news)| news.after);
+            let freshness = Freshness { stale: dice.chance(0.3), ..Freshness::default() };
+            let what = format!("{subject} after={after} stale={}", freshness.stale);
+            if dice.chance(0.5) {
+                let (slowness, began) = (Duration::from_millis(dice.pick(&[0, 0, 700])), story::now());
+                let request = async move |app, caller, out| {
+                    follow(&app, &caller, (subject, after), freshness, slowness, out).await
+                };
+                let (mut stream, end) = (
+                    client.stream(NAME, format!("follow {what}"), request),
+                    Instant::now() + dice.millis(5..=4000),
+                );
+                while let Ok(Some(Ok(news))) = timeout_at(end, stream.next()).await {
+                    reader.news.push((story::now(), news));
+                }
+                reader.listened.extend(slowness.is_zero().then_some((began, story::now())));
+            } else {
+                let wait = Span::from_millis_saturating(dice.pick(&[0, 1500]));
+                let wanted = Wanted {
+                    subject: subject.into(),
+                    begin: Some(Begin::After(after)),
+                    limit: dice.pick(&[2, 100]),
+                    wait: Some(wait),
+                };
+                let request = async move |app, caller| {
+                    let page = awaited(app::read(&app, &caller, wanted.clone(), freshness).await?).await?;
+                    let (after, complete) =
+                        (app::position(subject, page.upto), (!page.more).then_some(page.revision));
+                    Ok(News { gap: page.gap, messages: numbered(page.found), after, complete })
+                };
+                let call = attempt(client, NAME, format!("read {what} wait={wait}"), wait, request).await;
+                reader.news.extend(call.yes().map(|news| (call.answered, news.clone())));
+                reader.listened.push((call.asked, call.answered));
+            }
+            dice.rest(0..=dice.pick(&[50, 50, 2000])).await;
+        }
+        reader
+    }
+
+    /// It got each message once and in order, or was told of its loss before it went past it.
+    pub fn judge(&self, scene: &Scene, model: &Model) -> Verdict {
+        let Self { name, subject, .. } = self;
+        let all = model.of(subject);
+        let (mut ahead, mut gaps) = (&all[..], Vec::new());
+        for (at, news) in &self.news {
+            if let Some(gap) = news.gap {
+                // A gap does not move the reader's place, so the next request may be told of it again.
+                let is_true = ahead.iter().any(|it| it.is_loss && it.is_in(subject, gap));
+                ensure!(
+                    is_true,
+                    "P3",
+                    NAME,
+                    "at {at:?} {name} is told of the gap {gap:?}, and has lost nothing there"
+                );
+                gaps.push(gap);
+                scene.count("topics: gaps told to readers");
+            }
+            let mut passed = Vec::<&Published>::new();
+            for (seq, body) in &news.messages {
+                let skipped = ahead.iter().take_while(|it| (it.seq, &it.body) != (*seq, body)).count();
+                ensure!(
+                    skipped < ahead.len(),
+                    "P1",
+                    NAME,
+                    "at {at:?} {name} gets {body:?} as {seq}, which is not ahead of it"
+                );
+                passed.extend(&ahead[..skipped]);
+                self.was_woken(scene, ahead[skipped].revision, *at)?;
+                ahead = &ahead[skipped + 1..];
+                scene.count("topics: messages read");
+            }
+            passed.extend(
+                ahead.iter().copied().take_while(|it| {
+                    it.position(subject) <= news.after || Some(it.revision) <= news.complete
+                }),
+            );
+            for it in passed {
+                let is_excused =
+                    it.gone.is_some() && (!it.is_loss || gaps.iter().any(|gap| it.is_in(subject, *gap)));
+                ensure!(
+                    is_excused,
+                    "P2",
+                    NAME,
+                    "at {at:?} {name} is past {:?}, without the message and without a gap",
+                    it.body
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// While the cluster is whole, whoever listens gets what is published at once.
+    fn was_woken(&self, scene: &Scene, revision: Revision, arrived: Time) -> Verdict {
+        let published = scene.ledger().made(revision).map_or(arrived, |entry| entry.at);
+        let due = published + PATIENCE / 2;
+        let listened = self
+            .listened
+            .iter()
+            .any(|(from, to)| *from <= published && due < *to && scene.was_quiet(*from, due));
+        ensure!(
+            arrived <= due || !listened,
+            "P3",
+            NAME,
+            "{} listens, and gets at {arrived:?} what was published at {published:?}",
+            self.name
+        );
+        Ok(())
+    }
+}
+
+/// The node's end of a stream whose reader takes `slowness` for each frame.
+async fn follow(
+    app: &App,
+    caller: &Caller,
+    (subject, after): (&str, u64),
+    freshness: Freshness,
+    slowness: Duration,
+    out: Out<News>,
+) -> Result<(), Fault> {
+    let (_, mut stream) =
+        app::follow(app, caller, subject.into(), Some(Begin::After(after)), freshness).await?;
+    while let Some(frame) = stream.next(Instant::now() + PATIENCE).await {
+        let mut news = News { after: stream.after(), ..News::default() };
+        match frame {
+            Frame::Changes(found) => news.messages = numbered(found),
+            Frame::Gap { from, to } => news.gap = Some((from, to)),
+            Frame::Synced { revision, .. } | Frame::Progress { revision, .. } => {
+                news.complete = Some(revision);
+            }
+            Frame::Lagged { .. } | Frame::Bye { .. } => {}
+        }
+        out.say(news);
+        sleep(slowness).await;
+    }
+    Ok(())
+}
+
+fn numbered(found: Vec<Found>) -> Vec<(u64, Value)> {
+    found.into_iter().map(|it| (it.place.seq, it.message.body)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_recipes::topic::{Draft, Publish, Retention};
+    use coracle_store::{ContentType, Level};
+
+    use super::*;
+    use crate::load::Load;
+    use crate::load::messaging::achieve;
+    use crate::{Plan, Wishes, live};
+
+    /// Losses have no numbers at level 1, and a stream looked for a gap only when the number rose.
+    #[test]
+    fn a_follower_is_told_each_gap_at_level_1() {
+        static LOAD: Load = Load { name: "behind", run: |scene| Box::pin(fall_behind(scene)) };
+        let plan = Plan {
+            build: Level(1),
+            loads: vec![&LOAD],
+            faults: Vec::new(),
+            ..Plan::draw(1, &Wishes::default())
+        };
+        assert_eq!(live(&plan).violation(), None);
+    }
+
+    async fn fall_behind(scene: Scene) -> Verdict {
+        let script = async |app: App, caller: Caller| {
+            let caller = caller.unconditional();
+            app::configure(
+                &app,
+                caller.clone(),
+                NAME,
+                Retention { max_messages: Some(1), ..Retention::default() },
+            )
+            .await?;
+            let (_, mut stream) = app::follow(&app, &caller, NAME.into(), None, Freshness::default()).await?;
+            let (key, ttl, headers, dead) = Default::default();
+            let draft =
+                Draft { key, ttl, headers, dead, content_type: ContentType::Binary, body: vec![1].into() };
+            let publish = Publish { topic: NAME.into(), messages: vec![draft], expect_last_seq: None };
+            let mut gaps = Vec::new();
+            for last in [2, 4] {
+                app::publish(&app, caller.clone(), publish.clone()).await?;
+                app.catch_up(app::publish(&app, caller.clone(), publish.clone()).await?.revision).await?;
+                while stream.after() < last {
+                    if let Some(Frame::Gap { from, to }) = stream.next(caller.deadline).await {
+                        gaps.push((from, to));
+                    }
+                }
+            }
+            Ok(gaps)
+        };
+        scene.calm().await;
+        assert_eq!(achieve(&scene.client("follower"), NAME, "fall behind", script).await, [(0, 1), (2, 3)]);
+        Ok(())
+    }
+}

@@ -1,0 +1,122 @@
+//! The subscription, as its workers reach it and as the log shows it.
+
+use coracle_app::hold::Hold;
+use coracle_app::read::Freshness;
+use coracle_app::topic::{self as app, Begin};
+use coracle_app::{App, Caller, Fault, session};
+use coracle_recipes::topic::{
+    self, Delivery, Mode, Name, Operation, Outcome, Receipt, Receive, Received, Settings, Settle,
+};
+use coracle_store::{Attach, Millis};
+
+use super::model::on_topics;
+use super::{NAME, SUBJECTS};
+use crate::client::{Client, Out, awaited};
+use crate::ledger::Entry;
+use crate::load::messaging::{Ask, Job, Logged, Source, achieve, relay};
+
+pub const VISIBILITY: Millis = Millis(1200);
+
+/// See the module.
+#[derive(Debug, Clone, Copy)]
+pub struct Subscription {
+    pub subject: &'static str,
+    pub max_deliveries: u64,
+    mode: Mode,
+}
+
+impl Subscription {
+    pub async fn make(client: &Client) -> Self {
+        let dice = &client.dice;
+        let (mode, max_deliveries) =
+            (if dice.chance(0.2) { Mode::Exclusive } else { Mode::Shared }, dice.pick(&[0, 2, 3]));
+        let it = Self { subject: dice.pick(&SUBJECTS), max_deliveries, mode };
+        let request = async move |app, caller| {
+            let settings = Settings { mode, visibility: VISIBILITY, max_deliveries, ..Settings::default() };
+            app::subscribe(&app, caller, it.full_name(), settings, Begin::First).await.map(drop)
+        };
+        achieve(client, NAME, format!("{it:?}"), request).await;
+        it
+    }
+
+    fn full_name(self) -> Name {
+        Name { subject: self.subject.into(), name: "archive".into() }
+    }
+
+    fn wanted(self, ask: Ask<Self>) -> Receive {
+        Receive {
+            from: self.full_name(),
+            attach: ask.ttl.map_or(Attach::None, |ttl| session::private(ttl).0),
+            max: ask.max.into(),
+            visibility: ask.visibility,
+            acks: Vec::from_iter(ask.ack),
+            ack: ask.at_most_once,
+        }
+    }
+}
+
+fn jobs(Received { deliveries, session, .. }: Received) -> Vec<Job<Subscription>> {
+    let job = |Delivery { receipt, message, until, .. }| Job {
+        receipt,
+        body: message.body,
+        items: Vec::new(),
+        is_plain: until.is_some() && session.is_none(),
+    };
+    deliveries.into_iter().map(job).collect()
+}
+
+impl Source for Subscription {
+    type Receipt = Receipt;
+
+    fn name(self) -> &'static str {
+        NAME
+    }
+
+    fn is_exclusive(self) -> bool {
+        self.mode == Mode::Exclusive
+    }
+
+    fn may_lose(self) -> bool {
+        true
+    }
+
+    async fn receive(self, app: &App, caller: Caller, ask: Ask<Self>) -> Result<Vec<Job<Self>>, Fault> {
+        let soon = app::receive(app, caller, self.wanted(ask), ask.wait).await?;
+        Ok(jobs(awaited(soon).await?.outcome.received))
+    }
+
+    async fn consume(
+        self,
+        app: &App,
+        caller: Caller,
+        hold: Hold,
+        ask: Ask<Self>,
+        out: Out<Job<Self>>,
+    ) -> Result<(), Fault> {
+        let done = app::hold(app, caller, hold, app.open_stream()?, self.wanted(ask), None).await?;
+        relay(done.outcome, out, jobs).await
+    }
+
+    async fn settle(self, app: &App, caller: Caller, receipt: Receipt, how: Settle) -> Result<bool, Fault> {
+        Ok(app::settle(app, caller, self.full_name(), vec![receipt], how).await?.outcome.settled == [true])
+    }
+
+    async fn left(self, app: &App, caller: Caller) -> Result<u64, Fault> {
+        app.settle(&caller, &topic::messages(self.subject), Freshness::default()).await?;
+        let (it, _) = app::read_subscription(app, &self.full_name()).await?;
+        Ok(it.lag.messages as u64 + it.subscription.in_flight + it.subscription.returned)
+    }
+
+    fn logged(self, entry: &Entry) -> Option<Logged<Self>> {
+        let (receipts, current, how, handed) = match on_topics(entry)? {
+            (Operation::Receive(it), Some(Outcome::Received(got))) => {
+                (it.acks, got.acks.clone(), Settle::Ack, jobs(got))
+            }
+            (Operation::Settle(_, receipts, how), Some(Outcome::Settled(current, _))) => {
+                (receipts, current, how, Vec::new())
+            }
+            _ => return None,
+        };
+        Some(Logged { receipts: receipts.into_iter().zip(current).collect(), how, handed })
+    }
+}
