@@ -5,7 +5,7 @@
 //! its reader is too slow for what comes.
 
 use coracle_recipes::topic::{self, Ahead, Position, Reach};
-use coracle_store::Revision;
+use coracle_store::{Level, Revision, Store};
 
 use super::messages::{Begin, LOOKS, position};
 use crate::follow::{Frame, Next, Source, Stream};
@@ -48,22 +48,30 @@ pub async fn follow(
     app.settle(caller, &what, freshness).await?;
     let (heard, bounds, revision) = app.node.read(|store| {
         let view = store.view();
-        (topic::heard(view), topic::bounds(view, &subject), view.revision())
+        (heard(store), topic::bounds(view, &subject), view.revision())
     });
     // A table of current values is read from its beginning, unless somebody knows better.
     let is_table = bounds.is_some_and(|bounds| bounds.max_per_key.is_some());
     let begin = begin.unwrap_or(if is_table { Begin::First } else { Begin::New });
     let (at, gap) = begin.find(app, caller, &subject).await?;
+    // Where losses have no numbers, their position sets apart those from before the stream.
+    let before = || app.node.read(|store| topic::lost(store.view(), &subject, None, at, 0));
+    let told = (heard == 0 && !begin.may_miss()).then(before).flatten().map_or(0, |(_, to)| to);
     let messages = Messages {
         at,
         gap,
         is_pattern: topic::is_pattern(&subject),
         subject,
-        told: 0,
+        told,
         heard: if begin.may_miss() { 0 } else { heard },
         backlog: false,
     };
     Ok((revision, Stream::new(app, messages, watch, place, freshness)))
+}
+
+/// The number of the newest loss. Level 1 does not number them, so there a stream has heard of none, and always looks.
+fn heard(store: &Store) -> u64 {
+    if store.level() < Level::TWO { 0 } else { topic::heard(store.view()) }
 }
 
 impl Source for Messages {
@@ -80,10 +88,10 @@ impl Source for Messages {
         let reach = Reach { messages: BATCH, bytes: BATCH_BYTES, looks: LOOKS, whole: true };
         let (heard, lost, ahead, revision) = app.node.read(|store| {
             let view = store.view();
-            let heard = topic::heard(view);
-            let is_new = heard > self.heard;
+            let is_new = topic::heard(view) > self.heard;
             let lost = is_new.then(|| topic::lost(view, subject, None, at, self.heard)).flatten();
-            (heard, lost, topic::ahead(view, subject, at, reach), view.revision())
+            let lost = lost.filter(|(_, to)| self.heard > 0 || *to > self.told);
+            (heard(store), lost, topic::ahead(view, subject, at, reach), view.revision())
         });
         self.heard = heard;
         if let Some((from, to)) = lost {
