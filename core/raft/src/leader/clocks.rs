@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::Flaw;
+use coracle_store::{Flaw, Millis, Timestamp};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
@@ -22,6 +22,8 @@ use crate::world::wall;
 const TICK: Duration = Duration::from_secs(1);
 /// A new leader that got no answer asks again after this.
 const PAUSE: Duration = Duration::from_millis(20);
+/// If the first majority of the clocks disagrees, a new leader waits so long for the others to decide.
+const IN_DOUBT: Duration = Duration::from_millis(250);
 /// A clock that is so many milliseconds off is told of.
 const APART: u64 = 5_000;
 
@@ -58,7 +60,7 @@ fn membership(node: &Inner) -> Arc<StoredMembership> {
     node.raft.server_metrics().borrow_watched().membership_config.clone()
 }
 
-/// Ask all voters, or `in_haste` only until a majority has answered, and follow them. How far each clock is ahead of log
+/// Ask all voters, or `in_haste` only until a majority agrees, and follow them. How far each clock is ahead of log
 /// time; `None` if no majority has answered.
 async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Option<BTreeMap<NodeId, i64>> {
     let deadline = Instant::now() + TICK;
@@ -67,32 +69,44 @@ async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Op
         .filter(|voter| *voter == node.id || !Flaw::LeaderClockAlone.is_on())
         .map(|voter| async move { (voter, ask(node, voter, deadline).await) })
         .collect();
-    let majority = answers.len() / 2 + 1;
-    let (mut answered, mut clocks) = (0, BTreeMap::new());
-    while let Some((voter, answer)) = answers.next().await {
-        let Ok(ahead) = answer else { continue };
-        answered += 1;
-        clocks.extend(ahead.map(|ahead| (voter, ahead)));
-        if in_haste && answered >= majority {
-            break;
+    let (mut silent, minority) = (answers.len(), answers.len().saturating_sub(1) / 2);
+    let (mut walls, mut until) = (BTreeMap::new(), deadline);
+    while let Ok(Some((voter, answer))) = tokio::time::timeout_at(until, answers.next()).await {
+        let Ok(wall) = answer else { continue };
+        silent -= 1;
+        walls.extend(wall.map(|wall| (voter, (wall, Instant::now()))));
+        if in_haste && silent <= minority {
+            let shown = || walls.values().map(|(wall, _)| wall.0);
+            if shown().max() <= shown().min().map(|earliest| earliest + APART) {
+                break;
+            }
+            until = until.min(Instant::now() + IN_DOUBT);
         }
     }
-    if answered < majority {
+    if silent > minority {
         return None;
     }
-    if let Some(ahead) = reached_by_majority(clocks.values().copied().collect()) {
+    // Only now: an entry that was applied meanwhile may have moved log time.
+    let ahead = |(voter, (wall, read)): (NodeId, (Timestamp, Instant))| {
+        let since = Millis(u64::try_from(read.elapsed().as_millis()).unwrap_or_default());
+        (voter, node.shared.clock.ahead(wall.after(since)))
+    };
+    let clocks: BTreeMap<_, _> = walls.into_iter().map(ahead).collect();
+    // A majority of the answers is not one of the voters, so each that is silent counts as the earliest.
+    let unknown = clocks.values().min().into_iter().cycle().take(silent);
+    if let Some(ahead) = reached_by_majority(clocks.values().chain(unknown).copied().collect()) {
         node.shared.clock.follow(ahead);
     }
     Some(clocks)
 }
 
-/// How far a voter's clock is ahead of log time; `Ok(None)` if it is there and does not say.
-async fn ask(node: &Inner, voter: NodeId, deadline: Instant) -> Result<Option<i64>, ()> {
+/// What a voter's clock shows; `Ok(None)` if it is there and does not say.
+async fn ask(node: &Inner, voter: NodeId, deadline: Instant) -> Result<Option<Timestamp>, ()> {
     if voter == node.id {
-        return Ok(Some(node.shared.clock.ahead(wall())));
+        return Ok(Some(wall()));
     }
     match node.ask(voter, &Request::Ask(Ask::Clock), deadline).await {
-        Ok(Answer::Clock(wall)) => Ok(Some(node.shared.clock.ahead(wall))),
+        Ok(Answer::Clock(wall)) => Ok(Some(wall)),
         Ok(Answer::Failed(Failure::Unknown)) => Ok(None),
         _ => Err(()),
     }

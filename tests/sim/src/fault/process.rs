@@ -92,7 +92,10 @@ pub async fn clock_jump(blow: &Blow) {
         return;
     }
     let host = &blow.victim().host;
-    let seconds = blow.dice.pick(&[2, 60, 3 * 3600, 30 * 86_400]) * blow.dice.pick(&[-1, 1]);
+    // A first leader that hears only one right clock and one that is behind cannot tell which is which.
+    let has_time = blow.cluster.world.ledger.borrow().entries.last().is_some_and(|entry| entry.time.0 > 0);
+    let sign = if has_time { blow.dice.pick(&[-1, 1]) } else { 1 };
+    let seconds = sign * blow.dice.pick(&[2, 60, 3 * 3600, 30 * 86_400]);
     host.clock_ahead.set(1000 * seconds);
     blow.last(format_args!("the wall clock of {} is {seconds:+}s off", host.name)).await;
     host.clock_ahead.set(0);
@@ -108,5 +111,53 @@ pub async fn upgrade(blow: &Blow) {
             machine.let_up();
             blow.dice.rest(300..=2000).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fault::Kind;
+    use crate::plan::Fault;
+    use crate::story::{self, Time};
+    use crate::world::BIRTH;
+    use crate::{Plan, Wishes, live};
+
+    const MONTH: i64 = 30 * 86_400_000;
+
+    /// The first leader took the earlier of the first two answers. The next one leapt, and retention emptied the queues.
+    #[test]
+    fn one_clock_of_three_does_not_hold_log_time_back() {
+        static BEHIND: Kind = Kind { name: "behind", run: |blow| Box::pin(begin_with(blow, &[-MONTH])) };
+        found(3, &BEHIND);
+    }
+
+    /// They were a majority of the first three answers.
+    #[test]
+    fn two_clocks_of_five_do_not_lead_log_time_ahead() {
+        static AHEAD: Kind = Kind { name: "ahead", run: |blow| Box::pin(begin_with(blow, &[MONTH, MONTH])) };
+        found(5, &AHEAD);
+    }
+
+    /// Several times, for several orders of the answers.
+    fn found(founders: usize, kind: &'static Kind) {
+        for seed in 0..10 {
+            let faults = vec![Fault { kind, at: Time::ZERO, lasts: Time::from_secs(3), seed }];
+            let (build, loads) = (Level::NEWEST, Vec::new());
+            assert_eq!(
+                live(&Plan { founders, build, loads, faults, ..Plan::draw(seed, &Wishes::default()) })
+                    .violation(),
+                None
+            );
+        }
+    }
+
+    async fn begin_with(blow: &Blow, clocks: &[i64]) {
+        for (machine, ahead) in blow.cluster.machines().iter().zip(clocks) {
+            machine.host.clock_ahead.set(*ahead);
+        }
+        blow.last("some clocks are off").await;
+        let time = blow.cluster.world.ledger.borrow().entries.last().expect("the cluster is founded").time;
+        assert!(Time::from_millis(time.0.abs_diff(BIRTH.0)) < story::now(), "log time is {time:?}");
     }
 }
