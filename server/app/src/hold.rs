@@ -239,7 +239,13 @@ impl<H: Held> Stream<H> {
             match app.rest(self.held.changed(), Some(alarm)).await {
                 Woken::Leave(Leave::CutOff) if self.can_hold_out() => {}
                 Woken::Leave(why) => self.bye(why),
-                Woken::Changed(()) => self.look().await,
+                Woken::Changed(()) => {
+                    self.look().await;
+                    // A stream that always has something to look at is never woken by the time.
+                    if !self.holding.ended && Instant::now() >= next {
+                        Box::pin(self.renew()).await;
+                    }
+                }
                 Woken::Time if end.is_some_and(|end| Instant::now() >= end) => self.timeout(),
                 // Boxed, here and below: what happens once in a while shall not make every stream larger.
                 Woken::Time => Box::pin(self.renew()).await,

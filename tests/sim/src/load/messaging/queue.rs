@@ -181,3 +181,52 @@ impl Source for Queue {
         Some(Logged { receipts: receipts.into_iter().zip(current).collect(), how, handed })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use coracle_app::hold::Frame;
+
+    use super::*;
+    use crate::load::Load;
+    use crate::load::messaging::PATIENCE;
+    use crate::{Plan, Wishes, live};
+
+    /// A stream renewed its session only when it had nothing else to do.
+    #[test]
+    fn a_busy_stream_outlives_its_ttl() {
+        static LOAD: Load = Load { name: "busy", run: |scene| Box::pin(consume_a_backlog(scene)) };
+        let plan = Plan { loads: vec![&LOAD], faults: Vec::new(), ..Plan::draw(1, &Wishes::default()) };
+        assert_eq!(live(&plan).violation(), None);
+    }
+
+    async fn consume_a_backlog(scene: Scene) -> Verdict {
+        let script = async |app: App, caller: Caller| {
+            let (queue, messages) = (Box::<str>::from("backlog"), vec![message(vec![1].into()); 60]);
+            app::send(
+                &app,
+                caller.clone(),
+                queue::Send { queue: queue.clone(), messages, attach: Attach::None },
+            )
+            .await?;
+            let terms = Terms { max: 1, visibility: None, bound: true, at_most_once: true, node: None };
+            let hold = Hold { ttl: PATIENCE.into(), expire_at_once: false };
+            let open = OpenSession::new(draw_session(), Millis(hold.ttl.as_millis()));
+            let wanted = Consume { queue, terms, open, wait: None };
+            let mut stream = app::consume(&app, caller, hold, app.open_stream()?, wanted).await?.outcome;
+            let mut got = 0;
+            while got < 60
+                && let Some(frames) = stream.next().await
+            {
+                got += frames.iter().filter(|frame| matches!(frame, Frame::Own(_))).count();
+                tokio::time::sleep(PATIENCE / 10).await;
+            }
+            Ok(got)
+        };
+        scene.calm().await;
+        assert_eq!(
+            scene.client("worker").call("backlog", "consume", 60 * PATIENCE, script).await.yes(),
+            Some(&60)
+        );
+        Ok(())
+    }
+}
