@@ -11,7 +11,7 @@ use std::time::Duration;
 use coracle_api::Span;
 use coracle_app::{App, Caller, Fault};
 use coracle_recipes::{self as recipes, Described};
-use coracle_store::{Action, Cause, Event, Operation, Outcome, Revision, SessionId, Value, session};
+use coracle_store::{Action, Cause, Event, Outcome, Revision, SessionId, Value, session};
 
 pub use queue::{Queue, message, on_queue};
 pub use workers::{Ask, Job, Logged, Source, Workers, relay};
@@ -19,6 +19,7 @@ pub use workers::{Ask, Job, Logged, Source, Workers, relay};
 use crate::client::{Call, Client, Told};
 use crate::ledger::Entry;
 use crate::scene::Scene;
+use crate::story::Time;
 use crate::verdict::{Verdict, ensure};
 
 pub const AT_ONCE: Span = Span::ZERO;
@@ -105,14 +106,20 @@ pub fn sent_once(
 
 /// What an entry asked of a recipe, and the outcome unless it was refused. Nothing for a repetition.
 pub fn asked(entry: &Entry) -> Option<(recipes::Operation, Option<recipes::Outcome>)> {
-    let Action::One(Operation::Program(bytes)) = &entry.command.as_ref()?.action else { return None };
     let outcome = match &entry.reply.result {
         _ if entry.reply.replayed => return None,
         Ok(Outcome::Program(bytes)) => Some(recipes::Outcome::decode(bytes).ok()?),
         Err(coracle_store::Refusal::Program(_)) => None,
         _ => return None,
     };
-    Some((recipes::Operation::decode(bytes).ok()?, outcome))
+    Some((entry.operation()?, outcome))
+}
+
+/// Whether a node must have taken back by `until` what an entry gave a caller that has gone.
+pub fn is_taken_back(scene: &Scene, entry: &Entry, until: Time) -> bool {
+    // A repeated request cannot know whether the first was answered, so it gives nothing back.
+    let repeats = |it: &Entry| it.reply.replayed && it.reply.revision == entry.revision;
+    scene.was_quiet(entry.at, until) && !scene.ledger().entries.iter().any(repeats)
 }
 
 /// Whether an entry does what is due by its log time.

@@ -2,7 +2,7 @@
 
 use coracle_recipes::topic::Settle;
 
-use super::{PATIENCE, Source, Workers};
+use super::{PATIENCE, Source, Workers, is_taken_back};
 use crate::verdict::{Verdict, Violation, ensure};
 
 impl<S: Source> Workers<'_, S> {
@@ -47,10 +47,7 @@ impl<S: Source> Workers<'_, S> {
         }
         let said = self.said.borrow();
         for (entry, job) in handed.iter().filter(|(_, job)| job.is_plain && !said.contains(&job.receipt)) {
-            // A repeated request cannot know whether the first was answered, so it gives nothing back.
-            let was_repeated =
-                ledger.entries.iter().any(|it| it.reply.replayed && it.reply.revision == entry.revision);
-            if !was_repeated && self.scene.was_quiet(entry.at.saturating_sub(PATIENCE), entry.at + PATIENCE) {
+            if is_taken_back(self.scene, entry, entry.at + PATIENCE) {
                 let is_tried =
                     |logged: super::Logged<S>| logged.receipts.iter().any(|it| it.0 == job.receipt);
                 let is_given_back =

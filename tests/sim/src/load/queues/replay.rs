@@ -10,7 +10,7 @@ use coracle_store::{Attach, Revision};
 use super::NAME;
 use super::model::{Model, Receiver, State};
 use crate::ledger::Entry;
-use crate::load::messaging::{PATIENCE, Queue, advances, ended, on_queue};
+use crate::load::messaging::{PATIENCE, Queue, advances, ended, is_taken_back, on_queue};
 use crate::scene::Scene;
 use crate::verdict::{Verdict, Violation, ensure};
 
@@ -80,6 +80,7 @@ impl<'a> Replay<'a> {
         if let Some((operation, outcome)) = on_queue(entry, NAME) {
             self.operate(operation, outcome)?;
         } else if advances(entry) {
+            self.has_no_ghost(entry)?;
             self.model.advance();
         }
         let model = &mut self.model;
@@ -115,6 +116,22 @@ impl<'a> Replay<'a> {
             NAME,
             "a delay or a visibility has been over for {late:?}"
         );
+        Ok(())
+    }
+
+    /// While the cluster is whole, a receiver collects in time or has left the line.
+    fn has_no_ghost(&self, entry: &Entry) -> Verdict {
+        let ledger = self.scene.ledger();
+        let late = self.model.called.iter().filter(|(_, (_, until))| *until <= entry.time);
+        for joined in late.filter_map(|(ticket, _)| ledger.made(ticket.revision)) {
+            ensure!(
+                !is_taken_back(self.scene, joined, entry.at),
+                "Q5",
+                NAME,
+                "a message has waited in vain for the receiver that came at {:?}",
+                joined.at
+            );
+        }
         Ok(())
     }
 
