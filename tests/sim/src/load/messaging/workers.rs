@@ -164,6 +164,7 @@ impl<'a, S: Source> Workers<'a, S> {
 
     /// In the calm, one careful worker finishes all that is left.
     pub async fn drain(&self, rule: &'static str) -> Verdict {
+        self.scene.calm().await;
         let (client, source) = (self.scene.client("finisher"), self.source);
         let ask =
             Ask { max: 100, wait: AT_ONCE, visibility: None, ttl: None, at_most_once: false, ack: None };
