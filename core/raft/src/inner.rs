@@ -102,8 +102,7 @@ impl Inner {
         };
         let (wal, disk, applied) = opened;
         let shared = Arc::new(Shared::new(applied));
-        let seen = options.data.join("PEERS");
-        let seen = Arc::new(PeersSeen::new(&identity, wal.clone(), shared.clone(), seen));
+        let seen = Arc::new(PeersSeen::new(&identity, wal.clone(), shared.clone(), options.data.clone()));
         let peers = Peers::new(seen.clone(), options.peer_tls.as_ref())
             .map_err(|error| StartError::Refused(error.to_string()))?;
         for (id, member) in identity.members.iter().filter(|(id, _)| *id != identity.node) {
@@ -364,9 +363,8 @@ impl Inner {
         {
             tracing::warn!(%error, "no last checkpoint; the log will be replayed");
         }
-        let disk = self.disk.clone();
-        let _ = world::spawn_blocking(move || disk.close()).await;
-        let _ = self.peers_seen.save();
+        let (disk, seen) = (self.disk.clone(), self.peers_seen.clone());
+        let _ = world::spawn_blocking(move || (disk.close(), seen.save())).await;
     }
 }
 

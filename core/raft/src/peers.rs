@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use openraft::vote::RaftLeaderId;
 
 use crate::disk::{Incoming, SnapshotData};
-use crate::files::{self, Open};
+use crate::files;
 use crate::forward::{Answer, Ask, Failure, Request};
 use crate::identity::Identity;
 use crate::inner::{Inner, Raft};
@@ -27,12 +27,15 @@ use crate::network::{
     self, BoxFuture, Greeting, Hello, Local, RaftService, Reject, ReplySender, Service, Unavailable,
 };
 use crate::node::Circumstance;
+use crate::opening;
 use crate::shared::Shared;
 use crate::strangers::Strangers;
 use crate::types::{LogId, Member, NodeId, SnapshotMeta, Types, Vote};
 use crate::wal::Wal;
 use crate::world;
 
+/// Holds what each peer has acknowledged.
+const FILE: &str = "PEERS";
 /// A leader not heard of for this long is not believed to be one. Above the longest election timeout, so that a
 /// healthy cluster never meets it.
 pub const LEADER_SILENCE: Duration = Duration::from_secs(2);
@@ -50,7 +53,7 @@ pub struct PeersSeen {
     strangers: Strangers,
     wal: Wal,
     shared: Arc<Shared>,
-    file: PathBuf,
+    data: PathBuf,
     /// Highest *committed* log index each peer has acknowledged. A peer that comes back with less has lost its disk.
     acknowledged: Mutex<BTreeMap<NodeId, u64>>,
     dirty: AtomicBool,
@@ -67,8 +70,8 @@ pub struct PeersSeen {
 
 impl PeersSeen {
     #[must_use]
-    pub fn new(identity: &Identity, wal: Wal, shared: Arc<Shared>, file: PathBuf) -> Self {
-        let acknowledged = files::read_text(&*files::current(), &file).unwrap_or_default();
+    pub fn new(identity: &Identity, wal: Wal, shared: Arc<Shared>, data: PathBuf) -> Self {
+        let acknowledged = files::read_text(&*files::current(), &data.join(FILE)).unwrap_or_default();
         let acknowledged = acknowledged.lines().filter_map(|line| {
             let (id, index) = line.split_once(' ')?;
             Some((id.parse().ok()?, index.parse().ok()?))
@@ -79,7 +82,7 @@ impl PeersSeen {
             process: world::random::<u64>().max(1),
             strangers: Strangers::new(identity),
             wal,
-            file,
+            data,
             acknowledged: Mutex::new(acknowledged.collect()),
             dirty: AtomicBool::new(false),
             started: Instant::now(),
@@ -131,8 +134,7 @@ impl PeersSeen {
         acknowledged.iter().map(|(id, index)| (*id, *index)).collect()
     }
 
-    /// Write down what peers have acknowledged, if it has changed. Not fsynced: it guards against restored disks,
-    /// not against power cuts.
+    /// Write down what peers have acknowledged, if it has changed. Durably: disks are restored after power cuts.
     ///
     /// # Errors
     /// As the file system says.
@@ -143,16 +145,10 @@ impl PeersSeen {
         let acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let text =
             acknowledged.iter().fold(String::new(), |text, (id, index)| text + &format!("{id} {index}\n"));
-        let temporary = self.file.with_extension("new");
-        let files = files::current();
-        files
-            .open_as(&temporary, Open::Empty)
-            .and_then(|file| file.write_at(&[text.as_bytes()], 0))
-            .and_then(|()| files.rename(&temporary, &self.file))
-            .inspect_err(|_| {
-                // Next time, then.
-                self.dirty.store(true, Ordering::Release);
-            })
+        opening::put(&self.data, FILE, text.as_bytes()).inspect_err(|_| {
+            // Next time, then.
+            self.dirty.store(true, Ordering::Release);
+        })
     }
 
     /// See [`Local::sought`].
