@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use coracle_api::Code;
 use coracle_raft::Node;
-use coracle_raft::world;
+pub use coracle_raft::world::aside_in_turn as aside;
 use coracle_recipes as recipes;
 use coracle_store::{Excerpt, HistoryError, Key, Revision, Selection, Store, View};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::{App, Fault};
@@ -164,14 +163,6 @@ impl<T> One<T> {
     pub fn with<U>(self, shown: U) -> One<U> {
         One { shown, revision: self.revision, is_crowd: self.is_crowd }
     }
-}
-
-/// Do what takes milliseconds on another thread than the one that serves, and one of it after the other: hundreds may
-/// follow the same object.
-pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    static TURN: Semaphore = Semaphore::const_new(1);
-    let _turn = TURN.acquire().await;
-    world::aside(work).await
 }
 
 /// All keys of an object, taken in slices.

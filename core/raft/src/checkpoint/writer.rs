@@ -137,18 +137,21 @@ impl<R: Successive> Work<R> {
     async fn run(mut self, queue: mpsc::Receiver<Job<R>>) {
         // On a busy machine a checkpoint takes longer, instead of everybody else.
         priority::give_way();
+        let mut in_order = self.keep_order();
         loop {
-            let in_order = self.failed || self.keep_order();
             match queue.try_recv() {
                 Ok(job) => {
                     world::disk_time().await;
                     self.write(job);
                 }
                 Err(TryRecvError::Empty) => {
-                    _ = self.shared.bell.wait((!in_order).then_some(FULL_RETRY)).await;
+                    if self.shared.bell.wait((!in_order).then_some(FULL_RETRY)).await {
+                        continue;
+                    }
                 }
                 Err(TryRecvError::Disconnected) => return,
             }
+            in_order = self.failed || self.keep_order();
         }
     }
 

@@ -29,7 +29,7 @@ use crate::types::Entry;
 
 pub use runtime::Runtime;
 pub use socket::{Arrivals, Connection, Duplex, Listener, Socket};
-pub use task::{Task, aside, spawn, spawn_blocking};
+pub use task::{Task, aside, aside_in_turn, spawn, spawn_blocking};
 pub(crate) use thread::{Bell, Thread, disk_time};
 
 /// One process of a simulation.

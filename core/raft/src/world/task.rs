@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::FutureExt;
 use futures::future::{AbortHandle, abortable};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
 
 use super::{disk_time, simulated};
@@ -46,6 +46,14 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
         // The runtime ends, and with it whoever waits.
         Err(_) => std::future::pending().await,
     }
+}
+
+/// The same, one after the other: for what takes milliseconds, and what hundreds may ask for at once.
+pub async fn aside_in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    static TURN: Semaphore = Semaphore::const_new(1);
+    // Simulated processes must share nothing.
+    let _turn = if simulated().is_none() { TURN.acquire().await.ok() } else { None };
+    aside(work).await
 }
 
 impl<T> Task<T> {

@@ -32,6 +32,7 @@ pub(super) struct Disk {
     pub(super) crash_at: Option<u64>,
     pub(super) crashed: bool,
     pub(super) failing: Vec<(Operation, u64, io::ErrorKind)>,
+    pub(super) failed: u64,
     pub(super) capacity: Option<u64>,
     pub(super) copying: bool,
     pub(super) sync_latency: Duration,
@@ -75,6 +76,7 @@ impl Disk {
             crash_at: None,
             crashed: false,
             failing: Vec::new(),
+            failed: 0,
             capacity: None,
             copying: false,
             sync_latency: Duration::ZERO,
@@ -132,7 +134,10 @@ impl Disk {
     pub(super) fn may_fail(&mut self, operation: Operation) -> io::Result<()> {
         if let Some(at) = self.failing.iter().position(|(failing, ..)| *failing == operation) {
             match &mut self.failing[at].1 {
-                0 => return Err(self.failing.remove(at).2.into()),
+                0 => {
+                    self.failed += 1;
+                    return Err(self.failing.remove(at).2.into());
+                }
                 before => *before -= 1,
             }
         }

@@ -93,6 +93,12 @@ impl SimDisk {
         self.disk().failing.push((operation, n, error));
     }
 
+    /// How many operations have failed in that way.
+    #[must_use]
+    pub fn failed(&self) -> u64 {
+        self.disk().failed
+    }
+
     /// Call off what [`SimDisk::crash_after`] and [`SimDisk::fail`] have not done yet.
     pub fn heal(&self) {
         let mut disk = self.disk();
