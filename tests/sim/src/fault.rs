@@ -1,6 +1,6 @@
 //! What goes wrong in a life. Each fault begins, lasts and ends by itself, so any of them can be left out.
 
-mod directory;
+pub mod directory;
 mod disk;
 mod members;
 mod network;
@@ -22,12 +22,18 @@ use crate::story;
 #[derive(Debug)]
 pub struct Kind {
     pub name: &'static str,
+    /// Under which words it is counted.
+    pub counted: &'static str,
     pub run: for<'a> fn(&'a Blow) -> LocalBoxFuture<'a, ()>,
 }
 
 macro_rules! kinds {
     ($($room:ident::$name:ident,)*) => {
-        &[$(Kind { name: stringify!($name), run: |blow| $room::$name(blow).boxed_local() }),*]
+        &[$(Kind {
+            name: stringify!($name),
+            counted: concat!("faults: ", stringify!($name)),
+            run: |blow| $room::$name(blow).boxed_local(),
+        }),*]
     };
 }
 

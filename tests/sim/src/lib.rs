@@ -12,6 +12,8 @@ mod life;
 mod load;
 mod plan;
 mod scene;
+#[cfg(test)]
+mod scripted;
 mod search;
 mod shorten;
 mod story;

@@ -30,16 +30,20 @@ pub struct Life {
 /// Run a life on this thread.
 #[must_use]
 pub fn live(plan: &Plan) -> Life {
-    run(plan, false)
+    run(plan, false, course)
 }
 
 /// The same, and keep the lines of its story.
 #[must_use]
 pub fn tell(plan: &Plan) -> Life {
-    run(plan, true)
+    run(plan, true, course)
 }
 
-fn run(plan: &Plan, is_told: bool) -> Life {
+pub(crate) fn run<F: Future<Output = Verdict> + 'static>(
+    plan: &Plan,
+    is_told: bool,
+    course: impl FnOnce(Rc<Cluster>) -> F,
+) -> Life {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("timers need nothing of the system").block_on(async {
         story::begin(is_told);
@@ -80,9 +84,9 @@ async fn course(cluster: Rc<Cluster>) -> Verdict {
             Blow { cluster: cluster.clone(), dice: Dice::new(fault.seed), lasts: fault.lasts, aim: None };
         let strike = async move {
             sleep(fault.at.saturating_sub(story::now())).await;
-            blow.cluster.weather.cloud_over();
-            story::count("faults", 1);
-            (fault.kind.run)(&blow).await;
+            blow.cluster.weather.suffer((fault.kind.run)(&blow)).await;
+            // One that finds nothing to hit is over at once.
+            story::count(fault.kind.counted, (story::now() > fault.at).into());
             Ok(())
         };
         beside(strike.boxed_local())

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Parser};
 use coracle_api::Span;
-use coracle_sim::{Plan, Search, Totals, Wishes, shorten, tell};
+use coracle_sim::{Plan, Search, Totals, Wishes, live, shorten, tell};
 use coracle_store::Flaw;
 
 #[global_allocator]
@@ -125,11 +125,14 @@ fn teeth(lives: u64) -> bool {
         let search =
             Search { seeds: 1..lives.saturating_add(1), wishes, threads: cores().get(), is_twice: false };
         let first = search.run(|_, totals| stop_if(!totals.violations.is_empty())).violations.pop_first();
-        match &first {
-            Some((seed, violation)) => println!("{flaw:?}: seed {seed} breaks {}", violation.rule),
-            None => println!("{flaw:?}: NOT FOUND in {lives} lives"),
-        }
-        first.is_some()
+        let Some((seed, violation)) = first else {
+            println!("{flaw:?}: NOT FOUND in {lives} lives");
+            return false;
+        };
+        let is_its_own = live(&Plan::draw(seed, &Wishes::default())).violation().is_none();
+        let but = if is_its_own { "" } else { ", BUT IS BROKEN WITHOUT IT, TOO" };
+        println!("{flaw:?}: seed {seed} breaks {}{but}", violation.rule);
+        is_its_own
     };
     Flaw::ALL.iter().filter(is_found).count() == Flaw::ALL.len()
 }

@@ -253,3 +253,16 @@ async fn what_one_member_holds_becomes_a_cluster_of_one() {
     write(cluster.node(1), "d").await;
     cluster.stop_all().await;
 }
+
+/// It took the list that it was founded with for an attempt to grow, and refused to start.
+#[tokio::test]
+async fn the_last_founder_starts_with_the_list_of_all() {
+    let mut cluster = Cluster::start(2).await;
+    let last = cluster.leader().await;
+    write(cluster.node(last), "a").await;
+    cluster.node(last).remove(cluster.node(1 - last).id(), soon()).await.unwrap();
+    cluster.stop_all().await;
+    cluster.restart(last).await;
+    write(cluster.node(last), "b").await;
+    cluster.stop_all().await;
+}

@@ -143,6 +143,7 @@ impl Machine {
             self.is_excused.set(self.excuses.get() > 0);
             let process = Process::new(cluster.world.clone(), self.host.clone(), dice.of(&run.to_string()));
             self.process.replace(Some(process.clone()));
+            let errors = process.disk.failed();
             let ended = process.run(self.clone().serve(cluster.clone())).await;
             if self.process.borrow().is_none() {
                 continue;
@@ -153,7 +154,7 @@ impl Machine {
                 Ok(reason) if !has_crashed => {
                     story::tell(name, "", format_args!("exits: {reason}"));
                     story::count("nodes: stopped by themselves", 1);
-                    if !self.is_excused.get() {
+                    if !self.is_excused.get() && process.disk.failed() == errors {
                         story::broken(Violation::new(
                             "C14",
                             "",

@@ -16,6 +16,8 @@ pub struct Weather {
     dice: Dice,
     /// Until then some requests and answers take seconds.
     pub callers_suffer: Cell<Instant>,
+    /// How many are under way.
+    pub faults: Cell<u32>,
     /// From when to when the cluster was whole. The last may have no end yet.
     quiet: RefCell<Vec<(Time, Time)>>,
     calm_since: Cell<Option<Time>>,
@@ -23,8 +25,8 @@ pub struct Weather {
 
 impl Weather {
     pub fn new(dice: Dice) -> Self {
-        let (quiet, calm_since) = Default::default();
-        Self { dice, callers_suffer: Cell::new(Instant::now()), quiet, calm_since }
+        let (faults, quiet, calm_since) = Default::default();
+        Self { dice, callers_suffer: Cell::new(Instant::now()), faults, quiet, calm_since }
     }
 
     /// How long a request, an answer or a hang-up is on its way.
@@ -39,11 +41,14 @@ impl Weather {
         self.quiet.borrow_mut().push((story::now(), Time::MAX));
     }
 
-    /// A fault begins.
-    pub fn cloud_over(&self) {
+    /// Run a fault.
+    pub async fn suffer(&self, fault: impl Future<Output = ()>) {
         if let Some((_, end)) = self.quiet.borrow_mut().last_mut() {
             *end = story::now().min(*end);
         }
+        self.faults.update(|faults| faults + 1);
+        fault.await;
+        self.faults.update(|faults| faults - 1);
     }
 
     pub fn was_quiet(&self, from: Time, to: Time) -> bool {

@@ -1,18 +1,18 @@
 //! A member on a data directory that is not its own of today. It must do no harm until the operator has replaced it.
 //!
-//! Such a directory is known by what the others remember of its member (ADR 0017), so each of these faults waits until all
+//! Such a directory is known by what the others remember of its member (ADR 0017), so these faults wait until all
 //! of them have written down more than the directory holds.
 
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_raft::files::sim::SimDisk;
+use coracle_raft::files::sim::{Loss, SimDisk};
 use coracle_raft::types::NodeId;
 use tokio::time::timeout;
 
 use super::{Blow, tell};
-use crate::cluster::{DATA, Machine, until};
+use crate::cluster::{Cluster, DATA, Machine, until};
 use crate::story;
 
 impl Blow {
@@ -35,6 +35,23 @@ impl Blow {
         Some((victim, disk))
     }
 
+    /// A member and a copy of this moment. That is known only by the member itself, so nothing else may go wrong.
+    async fn fresh(&self) -> Option<(Rc<Machine>, SimDisk)> {
+        let Cluster { plan, weather, .. } = &*self.cluster;
+        let is_alone = || {
+            let comes = story::now()..story::now() + self.lasts;
+            weather.faults.get() == 1 && !plan.faults.iter().any(|fault| comes.contains(&fault.at))
+        };
+        self.dice.rest(1..=10).await;
+        let is_whole =
+            is_alone() && self.cluster.machines().len() >= 3 && self.cluster.recovers().await.is_ok();
+        (is_whole && is_alone()).then(|| {
+            let victim = self.victim();
+            tell(format_args!("the directory of {} is copied", victim.name));
+            (victim.clone(), victim.disk().copy())
+        })
+    }
+
     async fn swap_disk(&self, is_copy: bool) {
         let Some(_operator) = self.operator().await else { return };
         let Some((victim, disk)) = self.outdated(is_copy).await else { return };
@@ -42,7 +59,8 @@ impl Blow {
         let others = if self.dice.chance(0.5) { self.others(&victim) } else { Vec::new() };
         let (behind, ahead) = others.split_at(others.len() / 2);
         for machine in behind {
-            tell(format_args!("{} is killed", machine.name));
+            tell(format_args!("{} loses power", machine.name));
+            machine.loss.set(Loss::Some);
             machine.hold_down();
         }
         self.dice.rest(200..=2000).await;
@@ -68,7 +86,7 @@ impl Blow {
 }
 
 /// Up to which log index a machine has written down that a member has acknowledged.
-fn remembered(machine: &Machine, member: NodeId) -> Option<u64> {
+pub fn remembered(machine: &Machine, member: NodeId) -> Option<u64> {
     let text = String::from_utf8(machine.disk().contents(&Path::new(DATA).join("PEERS"))?).ok()?;
     text.lines().find_map(|line| line.strip_prefix(&format!("{member} "))?.parse().ok())
 }
@@ -84,7 +102,11 @@ pub async fn older_directory(blow: &Blow) {
 /// A second machine runs on a copy, beside the member itself.
 pub async fn copied_directory(blow: &Blow) {
     let Some(_operator) = blow.operator().await else { return };
-    let Some((original, disk)) = blow.outdated(true).await else { return };
+    let copied = match blow.fresh().await {
+        None => blow.outdated(true).await,
+        fresh => fresh,
+    };
+    let Some((original, disk)) = copied else { return };
     let host = blow.cluster.host(original.host.build.get());
     host.disk.replace(disk);
     let twin = blow.cluster.switch_on(Machine::new(original.name.clone(), host, original.start.clone()));

@@ -25,6 +25,7 @@ pub async fn torn_write(blow: &Blow) {
         };
         let _ = timeout(blow.lasts, died).await;
         victim.disk().heal();
+        victim.loss.set(Loss::Nothing);
     }
 }
 
@@ -35,12 +36,13 @@ pub async fn io_error(blow: &Blow) {
     let operation = blow
         .dice
         .pick(&[Sync, Sync, Sync, Sync, Write, Write, Read, Allocate, Create, Rename, Remove, SyncDir]);
-    let after = blow.dice.draw(0..8);
+    let (after, name) = (blow.dice.draw(0..8), &victim.host.name);
+    // So that it meets a node that starts.
+    if blow.dice.chance(0.3) {
+        blow.part(1..=100).keep_down(&victim, "is killed").await;
+    }
     victim.disk().fail(operation, after, ErrorKind::Other);
-    let name = &victim.host.name;
-    victim
-        .excused(blow.last(format_args!("the disk of {name} would fail {operation:?} number {after}")))
-        .await;
+    blow.last(format_args!("the disk of {name} would fail {operation:?} number {after}")).await;
     victim.disk().heal();
     if blow.dice.chance(0.5) {
         blow.unplug(&victim).await;

@@ -133,7 +133,7 @@ impl Scheduler {
         while number < self.tasks.borrow().len() {
             let task = self.tasks.borrow_mut()[number].take_if(|task| is_meant(task.process.as_ref()));
             if let Some(Task { work, process, .. }) = task {
-                Process::inside(process.as_ref(), || drop(work));
+                Process::inside(process.as_ref(), || _ = catch_unwind(AssertUnwindSafe(|| drop(work))));
             }
             number += 1;
         }

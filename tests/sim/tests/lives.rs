@@ -1,0 +1,50 @@
+//! A handful of lives, with the debug assertions of all crates on. `.ci/run` has more, and all the teeth.
+
+use std::ops::ControlFlow;
+use std::process::Command;
+
+use coracle_sim::{Search, Wishes};
+use coracle_store::Flaw;
+
+/// The exit code and the output of `cargo sim`.
+fn sim(arguments: &str) -> (Option<i32>, String) {
+    let ran = Command::new(env!("CARGO_BIN_EXE_coracle-sim")).args(arguments.split(' ')).output().unwrap();
+    (ran.status.code(), String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap())
+}
+
+#[test]
+fn break_no_rule() {
+    let search = Search { seeds: 1..13, wishes: Wishes::default(), threads: 2, is_twice: false };
+    let totals = search.run(|_, _| ControlFlow::Continue(()));
+    assert!(totals.violations.is_empty(), "`cargo sim tell SEED` says more: {:#?}", totals.violations);
+    assert!(totals.lives == 12 && totals.counts["entries"] > 1000, "{totals:?}");
+}
+
+#[test]
+fn one_seed_gives_the_same_bytes_in_another_process() {
+    let (code, story) = sim("tell 13 --whole");
+    assert!(code == Some(0) && story.contains(" is told ") && story.contains("digest"), "{story}");
+    assert!(sim("tell 13 --whole").1 == story);
+}
+
+#[test]
+fn a_broken_rule_is_told_without_what_it_does_not_need() {
+    let (code, story) =
+        sim("run --from 1 --lives 20 --threads 1 --flaw GuardTakesOldToken --loads locks,counters");
+    assert!(code == Some(1) && story.contains("\nBROKEN L5 "), "{story}");
+    assert!(story.contains("loads: [locks], faults: []"), "{story}");
+}
+
+#[test]
+fn a_misspelt_name_is_refused_with_the_right_ones() {
+    let (code, said) = sim("run --faults kil");
+    assert!(code == Some(2) && said.contains("kill, restart"), "{said}");
+}
+
+#[test]
+fn each_flaw_stands_in_the_manual() {
+    let manual = include_str!("../../../docs/SIMULATION.md");
+    for flaw in Flaw::ALL {
+        assert!(manual.contains(&format!("| `{flaw:?}` |")), "{flaw:?}");
+    }
+}
