@@ -13,6 +13,9 @@ use crate::types::{Member, NodeId};
 
 /// How long the founder of a cluster of one listens for members of another one that miss it. They dial twice a second.
 const MISSED: Duration = Duration::from_millis(700);
+/// The same after a start that came to nothing. Members that were refused by it pause for two seconds, and then may ask only
+/// once a second.
+const MISSED_AGAIN: Duration = Duration::from_millis(3500);
 
 impl Inner {
     /// The first machine of a cluster that comes back with an empty disk would found another one at its old address. Members
@@ -21,13 +24,14 @@ impl Inner {
         &self,
         identity: &Identity,
         options: &Options,
+        has_tried: bool,
     ) -> Result<(), StartError> {
         let is_alone = identity.founder && identity.members.len() == 1;
         let is_hidden = options.peer_listen.ip().is_loopback();
         if !is_alone || is_hidden || self.raft.is_initialized().await.unwrap_or(true) {
             return Ok(());
         }
-        tokio::time::sleep(MISSED).await;
+        tokio::time::sleep(if has_tried { MISSED_AGAIN } else { MISSED }).await;
         let Some((member, from)) = self.peers_seen.sought_as() else { return Ok(()) };
         let _ = self.raft.shutdown().await;
         opening::forget(&options.data);

@@ -91,6 +91,7 @@ impl Inner {
             .await
             .map_err(|reason| StartError::Listen { address: options.peer_listen, reason })?;
         let identity = opening::identify(&options)?;
+        let has_tried = Key::is_in(&options.data);
         let key = Key::of(&options.data)
             .map_err(|error| StartError::Data(format!("no key in {}: {error}", options.data.display())))?;
         let opened = {
@@ -167,7 +168,7 @@ impl Inner {
         )
         .map_err(|error| StartError::Refused(error.to_string()))?;
         *node.server.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
-        node.check_that_nobody_misses_it(&identity, &options).await?;
+        node.check_that_nobody_misses_it(&identity, &options, has_tried).await?;
         node.post_first_notices(&identity, &options).await?;
         node.spawn_tasks(identity.votes);
         if identity.founder && !node.raft.is_initialized().await.unwrap_or(true) {

@@ -25,6 +25,11 @@ pub type Signature = ByteArray<64>;
 pub struct Key(Ed25519KeyPair);
 
 impl Key {
+    /// Whether a node has ever been started on this directory.
+    pub(crate) fn is_in(data: &Path) -> bool {
+        files::current().open_as(&data.join(FILE), files::Open::Read).is_ok()
+    }
+
     /// Read it, or draw one if there is none; a directory that is not there yet is made.
     ///
     /// # Errors

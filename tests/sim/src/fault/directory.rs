@@ -20,7 +20,9 @@ impl Blow {
     async fn outdated(&self, is_copy: bool) -> Option<(Rc<Machine>, SimDisk)> {
         let victim = self.victim();
         let (status, others) = (victim.status()?, self.others(&victim));
-        if others.len() < 2 {
+        // With an empty disk, who has founded alone does so again unless a member reaches it in time.
+        let would_found = !is_copy && self.cluster.plan.founders == 1 && victim.start.is_some();
+        if others.len() < 2 || would_found {
             return None;
         }
         let (disk, last) = if is_copy {
