@@ -68,7 +68,10 @@ impl<T> Case<'_, T> {
             let since = if word.token.is_some() { stay.granted } else { Some(stay.came) };
             stay.session == word.session && since.is_some_and(|since| since.at <= word.at)
         };
-        let hung_up = if visit.manner.ends_on_disconnect() { request.closed.get() } else { Time::MAX };
+        // Once the node has sent this connection away, another one may be the last, and end the session.
+        let sent_away = request.end.get().filter(|_| visit.requests.len() > 1).map_or(Time::MAX, |end| end.0);
+        let closed = request.closed.get().min(sent_away);
+        let hung_up = if visit.manner.ends_on_disconnect() { closed } else { Time::MAX };
         let relied = word.until.min(visit.let_go).min(hung_up);
         for name in visit.wish.names {
             let mut stays = self.stays.iter().filter(|stay| stay.name == *name && has_begun(stay));
