@@ -7,7 +7,7 @@ use std::time::Duration;
 use coracle_raft::files::sim::Loss;
 use futures::future::join_all;
 use futures::{FutureExt, TryFutureExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::cluster::Cluster;
 use crate::dice::Dice;
@@ -19,6 +19,8 @@ use crate::verdict::{Verdict, Violation};
 
 /// For the faults, the operator's work among them; and once more for the loads to finish in the calm.
 const PATIENCE: Duration = Duration::from_secs(90);
+/// For a request that has reached the leader to be applied.
+const APPLIED: Duration = Duration::from_millis(250);
 
 /// How a life went.
 #[derive(Debug, PartialEq, Eq)]
@@ -95,6 +97,9 @@ async fn course(cluster: Rc<Cluster>) -> Verdict {
     ended.map_err(|_| cluster.stuck("M1", "a change of members comes to no end"))?;
 
     story::tell("CALM", "", "the faults are over");
+    cluster.recovers().await?;
+    // What was sent into a cut still belongs to that fault: a request may take effect long after its node has given it up.
+    sleep_until(cluster.world.network.last_arrival() + APPLIED).await;
     cluster.recovers().await?;
     cluster.weather.calm_down();
     timeout(PATIENCE, loads).await.map_err(|_| cluster.stuck("C14", "the callers come to no end"))?;

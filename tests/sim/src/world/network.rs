@@ -51,12 +51,13 @@ struct Wires {
     harms: Vec<(Way, Harm, Instant)>,
     ports: BTreeMap<SocketAddr, UnboundedSender<(Connection, SocketAddr)>>,
     open: Vec<(Way, UnboundedSender<Packet>)>,
+    last_arrival: Instant,
 }
 
 impl Network {
     pub fn new(dice: Dice, latency: u64) -> Self {
         let (harms, ports, open) = Default::default();
-        Self(Arc::new(Mutex::new(Wires { dice, latency, harms, ports, open })))
+        Self(Arc::new(Mutex::new(Wires { dice, latency, harms, ports, open, last_arrival: Instant::now() })))
     }
 
     fn wires(&self) -> MutexGuard<'_, Wires> {
@@ -77,9 +78,14 @@ impl Network {
         }
     }
 
+    /// When all has arrived that was sent so far.
+    pub fn last_arrival(&self) -> Instant {
+        self.wires().last_arrival
+    }
+
     /// When a packet arrives that is sent now.
     fn arrival(&self, way: Way) -> Instant {
-        let Wires { dice, latency, harms, .. } = &*self.wires();
+        let Wires { dice, latency, harms, last_arrival, .. } = &mut *self.wires();
         let harms = |at| harms.iter().filter(move |(on, _, until)| *on == way && at < *until).map(|it| it.1);
         let (mut sent, mut resend) = (Instant::now(), RESEND);
         while harms(sent).any(|harm| matches!(harm, Harm::Loss(part) if dice.chance(part))) {
@@ -87,7 +93,9 @@ impl Network {
             resend *= 2;
         }
         let delay: u64 = harms(sent).map(|harm| if let Harm::Delay(most) = harm { most } else { 0 }).sum();
-        sent + dice.millis(0..=latency + delay)
+        let arrival = sent + dice.millis(0..=*latency + delay);
+        *last_arrival = arrival.max(*last_arrival);
+        arrival
     }
 
     pub(super) fn listen(&self, address: SocketAddr) -> io::Result<Arrivals> {
