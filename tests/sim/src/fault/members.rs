@@ -35,6 +35,15 @@ impl Blow {
         ledger.membership.nodes().find(|(_, member)| member.name == machine.name).map(|(id, _)| *id)
     }
 
+    /// Ask some node, once, to make this one the leader.
+    pub(super) async fn let_lead(&self, heir: &Machine) {
+        let Some(id) = self.id_of(heir) else { return };
+        let asked = self.victim();
+        tell(format_args!("{} is asked to let {} lead", asked.host.name, heir.name));
+        let transfer = async move |node: Node, _| node.transfer(id, Instant::now() + PATIENCE).await;
+        let _ = asked.operate(transfer).await;
+    }
+
     /// A new machine joins.
     pub(super) async fn add(&self) {
         let host = self.cluster.host(Level::NEWEST);
@@ -116,9 +125,6 @@ pub async fn relocate(blow: &Blow) {
 }
 
 pub async fn transfer(blow: &Blow) {
-    let (asked, heir) = (blow.victim(), blow.dice.pick(&blow.cluster.machines()));
-    let Some(id) = blow.id_of(&heir) else { return };
-    tell(format_args!("{} is asked to let {} lead", asked.host.name, heir.name));
-    let _ =
-        asked.operate(async move |node: Node, _| node.transfer(id, Instant::now() + PATIENCE).await).await;
+    let heir = blow.dice.pick(&blow.cluster.machines());
+    blow.let_lead(&heir).await;
 }

@@ -10,7 +10,7 @@ use futures::future::{join, join_all};
 
 use super::network::CUT;
 use super::{Blow, disk, tell};
-use crate::cluster::Machine;
+use crate::cluster::{Machine, until};
 
 impl Blow {
     pub(super) async fn keep_down(&self, machine: &Machine, how: &str) {
@@ -87,17 +87,29 @@ pub async fn absence(blow: &Blow) {
 
 /// One wall clock at a time, and not that of a cluster's only node: log time follows a majority of them.
 pub async fn clock_jump(blow: &Blow) {
-    let machines = blow.cluster.machines();
-    if machines.len() < 3 || machines.iter().any(|machine| machine.host.clock_ahead.get() != 0) {
+    let are_few = || blow.cluster.machines().len() < 3;
+    if are_few() || blow.cluster.machines().iter().any(|machine| machine.host.clock_ahead.get() != 0) {
         return;
     }
-    let host = &blow.victim().host;
+    let victim = blow.victim();
+    let host = &victim.host;
     // A first leader that hears only one right clock and one that is behind cannot tell which is which.
     let has_time = blow.cluster.world.ledger.borrow().entries.last().is_some_and(|entry| entry.time.0 > 0);
     let sign = if has_time { blow.dice.pick(&[-1, 1]) } else { 1 };
     let seconds = sign * blow.dice.pick(&[2, 60, 3 * 3600, 30 * 86_400]);
     host.clock_ahead.set(1000 * seconds);
-    blow.last(format_args!("the wall clock of {} is {seconds:+}s off", host.name)).await;
+    let what = format!("the wall clock of {} is {seconds:+}s off", host.name);
+    // Log time can leap only when a node begins to lead.
+    let lead = async {
+        if blow.dice.chance(0.7) {
+            blow.let_lead(&victim).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = join(blow.last(what), lead) => {}
+        () = until(are_few) => {}
+    }
     host.clock_ahead.set(0);
 }
 
