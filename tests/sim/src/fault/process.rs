@@ -140,14 +140,16 @@ mod tests {
     /// The first leader took the earlier of the first two answers. The next one leapt, and retention emptied the queues.
     #[test]
     fn one_clock_of_three_does_not_hold_log_time_back() {
-        static BEHIND: Kind = Kind { name: "behind", run: |blow| Box::pin(begin_with(blow, &[-MONTH])) };
+        static BEHIND: Kind =
+            Kind { name: "behind", counted: "behind", run: |blow| Box::pin(begin_with(blow, &[-MONTH])) };
         found(3, &BEHIND);
     }
 
     /// They were a majority of the first three answers.
     #[test]
     fn two_clocks_of_five_do_not_lead_log_time_ahead() {
-        static AHEAD: Kind = Kind { name: "ahead", run: |blow| Box::pin(begin_with(blow, &[MONTH, MONTH])) };
+        static AHEAD: Kind =
+            Kind { name: "ahead", counted: "ahead", run: |blow| Box::pin(begin_with(blow, &[MONTH, MONTH])) };
         found(5, &AHEAD);
     }
 
