@@ -13,7 +13,7 @@ use crate::plan::{Plan, Wishes};
 use crate::verdict::{Verdict, ensure};
 
 /// Run a script on a cluster that has come together.
-fn script(founders: usize, steps: impl AsyncFnOnce(Rc<Cluster>) -> Verdict + 'static) {
+pub fn script(founders: usize, steps: impl AsyncFnOnce(Rc<Cluster>) -> Verdict + 'static) {
     let plan = Plan { founders, build: Level::NEWEST, ..Plan::draw(0, &Wishes::default()) };
     let life = crate::life::run(&plan, true, async |cluster| {
         cluster.recovers().await?;

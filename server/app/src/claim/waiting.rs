@@ -2,11 +2,11 @@
 
 use coracle_api::{Effect, Span};
 use coracle_recipes::Turn;
-use coracle_store::{Flaw, Revision};
+use coracle_store::{Cause, Flaw, Revision, session};
 use tokio::time::Instant;
 
 use super::request::Request;
-use super::{Claim, Claimed, Following, Missed, NO_SESSION, TurnOf, Valid};
+use super::{Claim, Claimed, Following, Missed, NO_SESSION, TurnOf, Valid, change_at};
 use crate::refusal::session_expired;
 use crate::renewals::{Renewal, Renewed};
 use crate::rest::Woken;
@@ -237,6 +237,10 @@ impl<C: Claim> Waiting<C> {
         if let Some(grant) = grant {
             return self.granted(grant).await;
         }
+        if self.has_lost_its_session(revision) {
+            // Its turn may have come before that, and a barrier has then counted it.
+            return Err(session_expired(self.following.session));
+        }
         let missed = Missed {
             position: Some(standing.position),
             waiting: standing.position - 1,
@@ -244,6 +248,17 @@ impl<C: Claim> Waiting<C> {
             closed_until: standing.closed_until,
         };
         Err(self.app.in_words(&self.following.claim, missed, revision).await)
+    }
+
+    /// Whether the session has expired or was closed. A private one also ends by leaving the line, which is no loss.
+    fn has_lost_its_session(&self, left_at: Revision) -> bool {
+        let id = self.following.session;
+        self.app.node.read(|store| match store.key_history(&session::key(id)).next() {
+            _ if id == NO_SESSION || store.session(id).is_some() => false,
+            Some((_, _, end)) => matches!(end.cause, Cause::SessionExpired | Cause::SessionClosed),
+            // History has forgotten the end. If it knows of the leaving, the end came first.
+            None => change_at(store, left_at).is_some(),
+        })
     }
 
     /// An error is true of the claim, too: nothing is left of it, or it says that something may be.

@@ -112,8 +112,10 @@ fn counts_as_told(visit: &Visit<()>, config: Config, stays: &[Stay]) -> Verdict 
                 && !fault.facts.contains(&("reason", Fact::from("forgotten")))
         };
         ensure!(!refusals.iter().any(is_broken), "B2", NAME, "{stay} is told that its generation broke");
-        let is_refused =
-            refusals.iter().filter(|it| it.code == Code::BarrierWaiting).count() == visit.requests.len();
+        // A request that outlasts its caller's own leaving finds nothing, and nobody hears its answer.
+        let is_refused = visit.requests.iter().all(|request| {
+            request.refusal().is_some_and(|(at, it)| it.code == Code::BarrierWaiting && at <= visit.let_go)
+        });
         ensure!(!is_refused, "B1", NAME, "{stay} counts, and is told that not all have come");
         ensure!(n == 0 || config.kind == Double || !is_known_again, "B1", NAME, "{stay} has passed before");
     }
@@ -151,5 +153,45 @@ impl Kind for Barrier {
         {
             self.emptied.borrow_mut().push((call.answered, generation));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use coracle_app::claim::Patience;
+    use coracle_app::{App, draw_session, session};
+    use coracle_store::Attach;
+    use coracle_store::command::OpenSession;
+
+    use super::*;
+    use crate::dice::Dice;
+    use crate::scripted::script;
+
+    /// It was told that not all had come, also if they had and it was counted.
+    #[test]
+    fn who_loses_its_session_while_it_leaves_the_line_is_told_so() {
+        let request = async |app: App, caller: Caller| {
+            let config = Config { kind: Double, parties: 2, exact: false, timeout: None };
+            let create = Create { barrier: NAME.into(), config, members: Vec::new(), ttl: None };
+            barrier::create(&app, caller.clone(), create).await?;
+            let (id, wait) = (draw_session(), Duration::from_millis(100));
+            session::open(&app, caller.clone(), OpenSession::new(id, Millis(9000))).await?;
+            let attach = Attach::Session(id);
+            let entering = barrier::Entering::new(NAME.into(), None, attach.clone(), true, None)?;
+            let patience = Patience { attach, private: None, wait: Some(wait.into()), keep: false };
+            let waiting = app.claim(caller.clone(), patience, entering).await?;
+            tokio::time::sleep(wait).await;
+            // The wait still sees its place, and its withdrawal is behind the close in the log.
+            let (closed, waited) = futures::join!(session::close(&app, caller, id), awaited(waiting));
+            closed.map(|_| waited.err().map(|fault| fault.code))
+        };
+        script(1, async move |cluster| {
+            let client = Client::new(cluster, "party", Dice::new(0));
+            let call = client.call(NAME, "enter", Duration::from_secs(5), request).await;
+            ensure!(call.yes() == Some(&Some(Code::SessionExpired)), "B1", NAME, "{call:?}");
+            Ok(())
+        });
     }
 }

@@ -11,7 +11,7 @@ mod visit;
 use std::fmt::{self, Debug};
 use std::time::Duration;
 
-use coracle_app::{App, Fault, session};
+use coracle_app::{App, Fault, draw_session, session};
 use coracle_store::command::{OpenSession, UpdateSession};
 use coracle_store::{ClaimId, Millis, Revision, SessionId};
 use futures::future::join_all;
@@ -113,14 +113,16 @@ async fn program<K: Kind>(scene: &Scene, kind: &K, client: &Client) -> Vec<Visit
     if dice.chance(0.75) {
         return vec![Visit::pay(scene, kind, client, None).await];
     }
-    let (id, ttl) = (SessionId(dice.any() >> 1), dice.draw(1000..=TTL));
+    let ttl = dice.draw(1000..=TTL);
     let open = async move |app: App, caller| {
-        session::open(&app, caller, OpenSession::new(id, Millis(ttl))).await.map(|_| app.knows_claims())
+        // Each request draws an id, as over HTTP: by that a node tells whether the ttl began with this one.
+        let done = session::open(&app, caller, OpenSession::new(draw_session(), Millis(ttl))).await?;
+        Ok((done.outcome.0, app.knows_claims()))
     };
-    let opened = client.insist(subject, format!("open {id} for {ttl}ms"), PATIENCE, open).await;
-    let Some(knows_claims) = opened.yes() else { return Vec::new() };
+    let opened = client.insist(subject, format!("open a session for {ttl}ms"), PATIENCE, open).await;
+    let Some(&(id, knows_claims)) = opened.yes() else { return Vec::new() };
     // Only by names can two tasks share a session.
-    let has_names = *knows_claims && dice.chance(0.6);
+    let has_names = knows_claims && dice.chance(0.6);
     let task = async |_| {
         let mut visits = Vec::new();
         while scene.goes_on() && visits.len() < 3 {
