@@ -183,7 +183,7 @@ impl PeersSeen {
 
     /// Admitted once (its id says at which log index), and no longer in a membership of that age or newer. Judged by
     /// what is applied, so committed: a removal that comes to nothing must not stop a node the quorum needs.
-    fn removed(&self, peer: NodeId) -> bool {
+    pub fn removed(&self, peer: NodeId) -> bool {
         let membership = self.shared.read().membership.clone();
         let Some(LogId { index, .. }) = *membership.log_id() else { return false };
         membership.membership().get_node(&peer).is_none() && peer < FOUNDERS + index

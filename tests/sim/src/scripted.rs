@@ -3,6 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use coracle_app::App;
+use coracle_raft::Node;
 use coracle_raft::files::sim::{Loss, SimDisk};
 use coracle_store::Level;
 use tokio::time::{sleep, timeout};
@@ -11,6 +13,7 @@ use crate::cluster::{Cluster, Machine, until};
 use crate::fault::directory::remembered;
 use crate::plan::{Plan, Wishes};
 use crate::verdict::{Verdict, ensure};
+use crate::world::Harm;
 
 /// Run a script on a cluster that has come together.
 pub fn script(founders: usize, steps: impl AsyncFnOnce(Rc<Cluster>) -> Verdict + 'static) {
@@ -54,5 +57,46 @@ fn a_first_machine_that_lost_its_disk_founds_nothing_however_often_it_starts() {
         first.excused(sleep(Duration::from_secs(15))).await;
         ensure!(first.status().is_none(), "M1", "", "n1 serves a cluster of its own");
         Ok(())
+    });
+}
+
+/// It waited for its own entry about the move, which only the others could have told it of, and they did not find it.
+#[test]
+fn a_member_that_moved_and_led_for_a_moment_says_where_it_is() {
+    script(3, async |cluster| {
+        sleep(Duration::from_secs(3)).await;
+        let [moved, voter, late] = [0, 1, 2].map(|turn| cluster.door(turn));
+        cluster.machines().iter().for_each(|machine| machine.hold_down());
+        moved.host.address.set(cluster.address());
+        moved.let_up();
+        voter.let_up();
+        while moved.status().is_none_or(|it| it.leader != Some(it.id)) {
+            sleep(Duration::from_millis(1)).await;
+        }
+        for other in [&voter, &late] {
+            let way = (moved.host.address.get(), other.host.address.get());
+            cluster.world.network.harm(way, Harm::Loss(1.0), Duration::from_secs(4));
+        }
+        late.let_up();
+        sleep(Duration::from_secs(4)).await;
+        cluster.recovers().await
+    });
+}
+
+/// After a restart it took the founders that had left for peers: it dialled them for ever, and waited for them to miss it.
+#[test]
+fn the_last_member_forgets_the_others_and_can_move() {
+    script(2, async |cluster| {
+        let [last, gone] = [0, 1].map(|turn| cluster.door(turn));
+        let removed = last.operate(async |node: Node, app: App| node.remove(2, app.deadline()).await);
+        gone.excused(async { assert_eq!(removed.await, Ok(Ok(()))) }).await;
+        cluster.switch_off(&gone);
+        cluster.recovers().await?;
+        last.hold_down();
+        last.host.address.set(cluster.address());
+        last.let_up();
+        sleep(Duration::from_secs(2)).await;
+        ensure!(last.look(|node| node.figures().traffic.is_empty()) == Some(true), "M1", "", "n1 dials n2");
+        cluster.recovers().await
     });
 }

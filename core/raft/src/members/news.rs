@@ -119,7 +119,13 @@ pub async fn run(node: Arc<Inner>) {
     let mut astray = None;
     while !node.shared.stopping() {
         let news = node.news();
-        let peers = node.peers.ids();
+        // The data directory names the members of its first day, and some of them may have left since.
+        let (gone, peers): (Vec<_>, Vec<_>) =
+            node.peers.ids().into_iter().partition(|peer| node.peers_seen.removed(*peer));
+        for peer in gone {
+            node.peers.forget(peer);
+        }
+        let unconnected: Vec<_> = peers.iter().filter(|peer| node.peers.at(**peer).is_none()).collect();
         let ask = |peer| {
             let news = News { found: node.peers.at(peer), ..news.clone() };
             let node = &node;
@@ -149,6 +155,8 @@ pub async fn run(node: Arc<Inner>) {
             node.write_notices().await;
         }
         let knows_all = peers.iter().all(|peer| node.peers_seen.knows(*peer));
-        sleep(if knows_all { TICK } else { AT_FIRST }).await;
+        // Who has been reached only now has yet to hear where it was found.
+        let has_told_all = unconnected.iter().all(|peer| node.peers.at(**peer).is_none());
+        sleep(if knows_all && has_told_all { TICK } else { AT_FIRST }).await;
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::ChangeMembers;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::is_loopback;
 use super::notice::Notice;
@@ -17,7 +17,7 @@ use crate::identity::Identity;
 use crate::inner::Inner;
 use crate::node::{MemberError, Options, StartError};
 use crate::opening;
-use crate::types::{Member, NodeId};
+use crate::types::{Member, Membership, NodeId};
 
 /// How long one change of the membership may take.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -77,14 +77,14 @@ impl Inner {
             self.peers.told(id, &address);
         }
         let known = membership.membership().get_node(&self.id).cloned().unwrap_or_default();
-        self.say_where(&known, own, *is_advertised);
+        self.say_where(membership.membership(), &known, own, *is_advertised);
         Ok(())
     }
 
     /// This node is found at another place than it was started with; what is empty stays as it was.
     pub fn move_to(&self, peer: Option<String>, client: Option<String>) {
-        let mut known =
-            self.shared.read().membership.membership().get_node(&self.id).cloned().unwrap_or_default();
+        let membership = self.shared.read().membership.clone();
+        let mut known = membership.membership().get_node(&self.id).cloned().unwrap_or_default();
         if let Some(own) = self.board.lock().get(&self.id) {
             known = Member {
                 peer: own.peer.clone(),
@@ -94,13 +94,13 @@ impl Inner {
             };
         }
         let now = Member::new("", peer.unwrap_or_default(), client.unwrap_or_default());
-        self.say_where(&known, &now, false);
+        self.say_where(membership.membership(), &known, &now, false);
     }
 
     /// Where this node is. An address that was only found out does not replace one at which the others still find it: that
     /// may be the name in a certificate, or a way in that is not to be seen from here. Nor does a loopback address replace
     /// another one.
-    fn say_where(&self, known: &Member, now: &Member, is_advertised: bool) {
+    fn say_where(&self, members: &Membership, known: &Member, now: &Member, is_advertised: bool) {
         let host = |url: &str| url.split("://").last().unwrap_or_default().trim_end_matches('/').to_owned();
         let is_worse = |new: &str, old: &str| {
             new.is_empty() || (!old.is_empty() && is_loopback(&host(new)) && !is_loopback(&host(old)))
@@ -116,7 +116,7 @@ impl Inner {
             let is_name = host(&known.peer)
                 .rsplit_once(':')
                 .is_some_and(|(host, _)| host.trim_matches(['[', ']']).parse::<IpAddr>().is_err());
-            if !self.peers.is_empty() || (is_name && !is_loopback(&known.peer)) {
+            if members.nodes().count() > 1 || (is_name && !is_loopback(&known.peer)) {
                 *self.board.elsewhere() = Some(std::mem::replace(&mut peer, known.peer.clone()));
             }
         }
@@ -174,9 +174,11 @@ impl Inner {
         let Ok(_turn) = self.changing.try_lock() else { return };
         let said: Vec<_> =
             changed.values().map(|member| (member.name.clone(), member.peer.clone())).collect();
-        match self.write_members(&ChangeMembers::SetNodes(changed), Instant::now() + PATIENCE).await {
-            Ok(()) => tracing::info!(members = ?said, "where members are is known"),
-            Err(error) => tracing::debug!(?error, "where members are is not written yet"),
+        let (change, deadline) = (ChangeMembers::SetNodes(changed), Instant::now() + PATIENCE);
+        // A leader that is replaced learns what became of its entry only if the others find it, and for that the news must go on.
+        match timeout_at(deadline, self.write_members(&change, deadline)).await {
+            Ok(Ok(())) => tracing::info!(members = ?said, "where members are is known"),
+            ended => tracing::debug!(?ended, "where members are is not written yet"),
         }
     }
 }

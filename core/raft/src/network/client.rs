@@ -118,10 +118,10 @@ impl Peers {
         }
     }
 
-    /// The address at which a member was last reached.
+    /// The address at which what is forwarded reaches a member now; `None` without a connection.
     #[must_use]
     pub fn at(&self, id: NodeId) -> Option<String> {
-        read(&self.0.known).members.get(&id)?.whereabouts.at()
+        read(&self.0.known).members.get(&id)?.link(Class::Forward).at()
     }
 
     /// The other members that this node knows of.

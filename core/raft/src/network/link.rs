@@ -110,6 +110,14 @@ impl Link {
         }
     }
 
+    /// Where its open connection leads.
+    pub fn at(&self) -> Option<String> {
+        match &lock(&self.state).phase {
+            Phase::Open(_, place) => Some(place.address.to_string()),
+            _ => None,
+        }
+    }
+
     /// `None`: not tried.
     pub fn works(&self) -> Option<bool> {
         match lock(&self.state).phase {

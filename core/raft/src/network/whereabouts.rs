@@ -91,11 +91,6 @@ impl Whereabouts {
             std::future::pending::<()>().await;
         }
     }
-
-    /// The address at which it was last reached.
-    pub fn at(&self) -> Option<String> {
-        self.known().reached.as_ref().map(|place| place.address.to_string())
-    }
 }
 
 #[cfg(test)]
@@ -113,7 +108,7 @@ mod tests {
         }
         assert_eq!(list(), ["a:1", "f:1", "e:1", "d:1", "b:1"]);
         member.reached(&member.places()[2]);
-        assert_eq!((list()[0].as_str(), member.at().as_deref()), ("e:1", Some("e:1")));
+        assert_eq!(list()[0], "e:1");
         let before = member.places();
         assert!(member.settle("e:1") && !member.settle("e:1"));
         assert_eq!(list(), ["e:1", "f:1", "d:1", "b:1"]);

@@ -43,6 +43,8 @@ pub struct Machine {
     is_excused: Cell<bool>,
     /// Faults under way that keep it from starting.
     held_down: Cell<u32>,
+    /// Whether the port for callers is open.
+    listens: Cell<bool>,
     process: RefCell<Option<Rc<Process>>>,
     /// Owned by the process.
     serving: RefCell<Weak<(Node, App)>>,
@@ -54,9 +56,9 @@ pub fn member(name: &str, address: IpAddr) -> Member {
 
 impl Machine {
     pub fn new(name: String, host: Host, start: Option<Start>) -> Self {
-        let (excuses, is_excused, held_down, process, serving) = Default::default();
+        let (excuses, is_excused, held_down, listens, process, serving) = Default::default();
         let (host, loss) = (Rc::new(host), Cell::new(Loss::Nothing));
-        Self { name, host, start, loss, excuses, is_excused, held_down, process, serving }
+        Self { name, host, start, loss, excuses, is_excused, held_down, listens, process, serving }
     }
 
     pub fn member(&self) -> Member {
@@ -80,12 +82,18 @@ impl Machine {
         self.look(Node::status)
     }
 
-    /// Start a task in its process. There is no result if it does not serve, or dies first.
+    /// Start a request in its process. There is no result if it does not serve, or dies first.
     pub fn run<T: 'static>(&self, work: impl AsyncFnOnce(App) -> T + 'static) -> oneshot::Receiver<T> {
-        self.operate(async move |_, app| work(app).await)
+        if !self.listens.get() {
+            return oneshot::channel().1;
+        }
+        self.operate(async move |_, app| {
+            let _open = app.admit(|| true);
+            work(app).await
+        })
     }
 
-    /// The same with the node itself.
+    /// Start any task there, with the node itself.
     pub fn operate<T: 'static>(
         &self,
         work: impl AsyncFnOnce(Node, App) -> T + 'static,
@@ -115,11 +123,13 @@ impl Machine {
     }
 
     /// What the program does on SIGTERM, up to its exit.
-    pub async fn drain(&self) {
-        let stop = async |node: Node, app: App| {
+    pub async fn drain(self: &Rc<Self>) {
+        let machine = self.clone();
+        let stop = async move |node: Node, app: App| {
             app.drain();
             let _ = node.let_another_lead(Instant::now() + Duration::from_secs(2)).await;
-            sleep(Duration::from_millis(10)).await;
+            machine.listens.set(false);
+            until(|| app.requests.now() == 0).await;
             let _ = timeout(Duration::from_secs(3), app.withdrawn()).await;
             node.shutdown().await;
         };
@@ -179,6 +189,7 @@ impl Machine {
         };
         let serving = Rc::new((node.clone(), App::new(node.clone(), Config::default())));
         self.serving.replace(Rc::downgrade(&serving));
+        self.listens.set(true);
         let _counted = Counted(node.clone());
         node.stopped().await.to_string()
     }

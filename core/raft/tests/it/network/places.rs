@@ -37,6 +37,11 @@ async fn a_member_is_found_where_it_was_said_to_be() {
     found(&peers).await;
     assert_eq!(peers.at(2), Some(there));
     assert!(other.node.requests.lock().unwrap().is_empty());
+
+    // A member that had moved was told that it is found where it was, and never said where it is.
+    pair.server.close();
+    while peers.ask(2, soon(), |_| {}).await.is_ok() {}
+    assert_eq!(peers.at(2), None);
 }
 
 #[tokio::test]
