@@ -7,7 +7,7 @@ use coracle_app::App;
 use coracle_raft::Node;
 use coracle_raft::files::sim::{Loss, SimDisk};
 use coracle_store::Level;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Machine, until};
 use crate::fault::directory::remembered;
@@ -97,6 +97,38 @@ fn the_last_member_forgets_the_others_and_can_move() {
         last.let_up();
         sleep(Duration::from_secs(2)).await;
         ensure!(last.look(|node| node.figures().traffic.is_empty()) == Some(true), "M1", "", "n1 dials n2");
+        cluster.recovers().await
+    });
+}
+
+/// Restarted before its own log had the new address, it told the old one again, and the others went back to that.
+#[test]
+fn a_restart_takes_no_move_back() {
+    script(3, async |cluster| {
+        sleep(Duration::from_secs(3)).await;
+        let moved = cluster.door(0);
+        let is_known = || {
+            cluster
+                .world
+                .ledger
+                .borrow()
+                .membership
+                .get_node(&1)
+                .is_some_and(|it| it.peer == moved.member().peer)
+        };
+        moved.hold_down();
+        moved.host.address.set(cluster.address());
+        sleep(Duration::from_secs(3)).await;
+        moved.let_up();
+        sleep(Duration::from_secs(1)).await;
+        moved.host.disk_stalls.set(Instant::now() + Duration::from_mins(1));
+        until(is_known).await;
+        moved.loss.set(Loss::All);
+        moved.hold_down();
+        moved.host.disk_stalls.set(Instant::now());
+        moved.let_up();
+        let is_taken_back = timeout(Duration::from_secs(5), until(|| !is_known())).await.is_ok();
+        ensure!(!is_taken_back, "M1", "", "n1 is known at its old address again");
         cluster.recovers().await
     });
 }

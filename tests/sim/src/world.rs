@@ -19,6 +19,6 @@ pub struct World {
     pub scheduler: Scheduler,
     pub network: Network,
     pub ledger: RefCell<Ledger>,
-    /// The bug that the newest build has.
+    /// The bug that is switched on.
     pub flaw: Option<Flaw>,
 }

@@ -39,7 +39,16 @@ impl Notice {
     ) -> Self {
         let since = before.map_or(wall(), |before| wall().max(Timestamp(before.0 + 1)));
         let unsigned = Self { id, peer, client, since, key: key.public(), signature: [0; 64].into() };
-        Self { signature: key.sign(&unsigned.text(cluster)), ..unsigned }
+        unsigned.signed(key, cluster)
+    }
+
+    /// The same as if said right after `before`, so that it outranks nothing that was said since.
+    pub fn backdated(self, key: &Key, cluster: u128, before: Option<Timestamp>) -> Self {
+        Self { since: Timestamp(before.map_or(0, |before| before.0) + 1), ..self }.signed(key, cluster)
+    }
+
+    fn signed(self, key: &Key, cluster: u128) -> Self {
+        Self { signature: key.sign(&self.text(cluster)), ..self }
     }
 
     fn text(&self, cluster: u128) -> Vec<u8> {

@@ -120,7 +120,14 @@ impl Inner {
                 *self.board.elsewhere() = Some(std::mem::replace(&mut peer, known.peer.clone()));
             }
         }
-        self.board.put(Notice::sign(&self.key, self.cluster, self.id, (peer, client), known.since));
+        let only_repeats = self.board.elsewhere().is_some() && peer == known.peer;
+        let notice = Notice::sign(&self.key, self.cluster, self.id, (peer, client), known.since);
+        // An earlier run may have told a newer address, which this node's log does not have yet.
+        self.board.put(if only_repeats {
+            notice.backdated(&self.key, self.cluster, known.since)
+        } else {
+            notice
+        });
     }
 
     #[must_use]

@@ -12,7 +12,7 @@ use coracle_raft::files::Files;
 use coracle_raft::files::sim::SimDisk;
 use coracle_raft::types::Entry;
 use coracle_raft::world::{self, Arrivals, Connection, Simulated};
-use coracle_store::{Level, Reply, Store, Timestamp, flaw};
+use coracle_store::{Flaw, Level, Reply, Store, Timestamp, flaw};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
@@ -83,14 +83,18 @@ impl Process {
     /// Do something as that process, or as none.
     pub(super) fn inside(process: Option<&Rc<Self>>, work: impl FnOnce()) {
         let enter = |process: Option<Rc<Self>>| {
-            let newest = process.as_ref().filter(|process| process.build == Level::NEWEST);
-            flaw::switch_on(newest.and_then(|process| process.world.flaw));
+            flaw::switch_on(process.as_ref().and_then(|process| process.flaw()));
             let _ = world::enter(process.clone().map(|process| process as _));
             CURRENT.replace(process)
         };
         let before = enter(process.cloned());
         work();
         enter(before);
+    }
+
+    /// An older build has no newer rules that it could apply.
+    fn flaw(&self) -> Option<Flaw> {
+        self.world.flaw.filter(|flaw| *flaw != Flaw::RuleOfAnotherLevel || self.build == Level::NEWEST)
     }
 
     /// Start a task of this process. It has no result if the process dies first.
