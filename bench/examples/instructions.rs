@@ -68,7 +68,7 @@ async fn work(requests: Requests, count: usize) {
     config.listen = "127.0.0.1:0".parse().expect("an address");
     config.peer_listen = config.listen;
     let server = Server::start(config).await.expect("a server");
-    let deadline = std::time::Instant::now() + std::time::Duration::from_mins(1);
+    let deadline = tokio::time::Instant::now() + std::time::Duration::from_mins(1);
     server.node().read_barrier(deadline).await.expect("a leader");
 
     let mut client = Client(TcpStream::connect(server.address()).await.expect("a connection"), vec![0; 4096]);
