@@ -23,6 +23,8 @@ use crate::story::{self, Time};
 pub struct Client {
     pub name: String,
     pub dice: Dice,
+    /// How often a repeated call was refused while an earlier request of it may still arrive: a key remembers no refusal.
+    pub strays: Cell<u32>,
     cluster: Rc<Cluster>,
     /// Which node it asks. It goes on to the next after a failure, and now and then without one.
     turn: Cell<usize>,
@@ -64,7 +66,7 @@ impl<T> Call<T> {
 
 impl Client {
     pub fn new(cluster: Rc<Cluster>, name: &str, dice: Dice) -> Self {
-        Self { name: name.into(), turn: Cell::new(dice.draw(0..60)), dice, cluster }
+        Self { name: name.into(), strays: Cell::new(0), turn: Cell::new(dice.draw(0..60)), dice, cluster }
     }
 
     /// A line for the story.
@@ -115,12 +117,14 @@ impl Client {
         request: impl AsyncFn(App, Caller) -> Result<T, Fault> + 'static,
     ) -> Call<T> {
         let (asked, key, request) = (story::now(), self.key(), Rc::new(request));
-        let mut patience = patience;
+        let (mut patience, mut is_in_doubt) = (patience, false);
         loop {
             let (idempotency, request) = (Some(key.clone()), request.clone());
             let keyed = async move |app, caller| request(app, Caller { idempotency, ..caller }).await;
             let call = self.call(subject, &what, patience, keyed).await;
+            is_in_doubt |= matches!(call.told, Told::Unknown);
             if !call.is_open() {
+                self.strays.update(|strays| strays + u32::from(is_in_doubt && call.no().is_some()));
                 return Call { asked, ..call };
             }
             patience += Duration::from_millis(100);

@@ -123,9 +123,11 @@ async fn program<K: Kind>(scene: &Scene, kind: &K, client: &Client) -> Vec<Visit
     let Some(&(id, knows_claims)) = opened.yes() else { return Vec::new() };
     // Only by names can two tasks share a session.
     let has_names = knows_claims && dice.chance(0.6);
+    // A release without a name or a token that arrives late would end the next hold of its session.
+    let strays = client.strays.get();
     let task = async |_| {
         let mut visits = Vec::new();
-        while scene.goes_on() && visits.len() < 3 {
+        while scene.goes_on() && visits.len() < 3 && (has_names || client.strays.get() == strays) {
             let claim = if has_names { ClaimId(dice.any()) } else { ClaimId::UNNAMED };
             visits.push(Visit::pay(scene, kind, client, Some((id, claim))).await);
         }
