@@ -242,15 +242,22 @@ impl<H: Held> Stream<H> {
                 Woken::Changed(()) => {
                     self.look().await;
                     // A stream that always has something to look at is never woken by the time.
-                    if !self.holding.ended && Instant::now() >= next {
-                        Box::pin(self.renew()).await;
+                    if !self.holding.ended && Instant::now() >= alarm {
+                        self.alarm().await;
                     }
                 }
-                Woken::Time if end.is_some_and(|end| Instant::now() >= end) => self.timeout(),
-                // Boxed, here and below: what happens once in a while shall not make every stream larger.
-                Woken::Time => Box::pin(self.renew()).await,
+                Woken::Time => self.alarm().await,
             }
         }
+    }
+
+    /// The wait has run out, or else it is time to renew.
+    async fn alarm(&mut self) {
+        if !self.holding.granted && self.holding.until.is_some_and(|end| Instant::now() >= end) {
+            return self.timeout();
+        }
+        // Boxed, here and below: what happens once in a while shall not make every stream larger.
+        Box::pin(self.renew()).await;
     }
 
     async fn look(&mut self) {
