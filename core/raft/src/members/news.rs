@@ -118,6 +118,7 @@ impl Inner {
 pub async fn run(node: Arc<Inner>) {
     let mut astray = None;
     while !node.shared.stopping() {
+        node.correct_client();
         let news = node.news();
         // The data directory names the members of its first day, and some of them may have left since.
         let (gone, peers): (Vec<_>, Vec<_>) =

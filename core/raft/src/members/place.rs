@@ -130,6 +130,23 @@ impl Inner {
         });
     }
 
+    /// A notice of an earlier run has outranked this one's, and names another client URL: say it again, later.
+    pub fn correct_client(&self) {
+        let Some(own) = self.board.lock().get(&self.id).cloned() else { return };
+        let known = self.shared.read().membership.membership().get_node(&self.id).cloned();
+        if let Some(known) =
+            known.filter(|known| known.since >= Some(own.since) && known.client != own.client)
+        {
+            self.board.put(Notice::sign(
+                &self.key,
+                self.cluster,
+                self.id,
+                (known.peer, own.client),
+                known.since,
+            ));
+        }
+    }
+
     #[must_use]
     pub fn is_found_where_known(&self) -> bool {
         let own = self.board.lock().get(&self.id).map(|own| own.peer.clone());
