@@ -1,5 +1,6 @@
 //! `cargo sim`: run lives, tell one, or show that each switchable bug is found.
 
+use std::io::Write as _;
 use std::num::NonZeroUsize;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
@@ -114,7 +115,8 @@ fn print_rate(Totals { lives, simulated, violations, .. }: &Totals, began: Insta
 fn print_story(plan: Plan, is_whole: bool) -> bool {
     let plan = if is_whole { plan } else { shorten(plan) };
     let life = tell(&plan);
-    println!("{plan}\n{}", life.story(is_whole));
+    // Whoever pipes it into `head` has read enough.
+    let _ = writeln!(std::io::stdout(), "{plan}\n{}", life.story(is_whole));
     life.violation().is_none()
 }
 

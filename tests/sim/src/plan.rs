@@ -22,7 +22,7 @@ pub struct Wishes {
     /// Only these loads
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| named(load::ALL, name, |it| it.name.into()))]
     pub(crate) loads: Vec<&'static Load>,
-    /// Only these kinds of fault
+    /// Only these kinds of fault, and the upgrade of a cluster that begins with an older build
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| named(fault::ALL, name, |it| it.name.into()))]
     pub(crate) faults: Vec<&'static Kind>,
     /// Switch this bug on
@@ -86,8 +86,9 @@ impl Plan {
     #[must_use]
     pub fn draw(seed: u64, wishes: &Wishes) -> Self {
         let dice = Dice::new(seed).of("plan");
-        let build = if dice.chance(0.2) { Level(dice.draw(1..Level::NEWEST.0)) } else { Level::NEWEST };
         let is_upgrade = |kind: &&Kind| kind.name == "upgrade";
+        let is_older = dice.chance(0.2) || wishes.faults.iter().any(is_upgrade);
+        let build = if is_older { Level(dice.draw(1..Level::NEWEST.0)) } else { Level::NEWEST };
         let kinds =
             some(&dice, fault::ALL.iter().filter(|kind| !is_upgrade(kind)), dice.draw(2..=8), &wishes.faults);
         let upgrade = fault::ALL.iter().find(is_upgrade).filter(|_| build < Level::NEWEST);
