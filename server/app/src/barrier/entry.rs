@@ -281,8 +281,8 @@ pub async fn leave(
             // Of a barrier that is gone all are out.
             None => left(Some(generation), 0),
             Some(_) if is_gone => {
-                // It is out all the same.
-                let ended = session_expired(session.unwrap_or(NO_SESSION));
+                // It has left all the same. Since then its session has ended, or it has entered again.
+                let ended = session.map_or_else(|| session_expired(NO_SESSION), |session| app.over(session));
                 return Err(ended.at_revision(revision).after_entry());
             }
             Some(it) => Left { generation: Some(generation), inside: it.inside, all_are_out: false },

@@ -146,10 +146,18 @@ impl Kind for Barrier {
             let leaving = barrier::leaving(NAME.into(), id.clone(), Some(proof.session), generation)?;
             let left =
                 barrier::leave(&app, Caller { claim: proof.claim, ..caller }, leaving, wait.into()).await?;
-            Ok(awaited(left).await?.outcome)
+            match awaited(left).await {
+                // It has left, and a repeat would only be told this again.
+                Err(fault) if matches!(fault.code, Code::SessionExpired | Code::ClaimEnded) => Ok(None),
+                left => Ok(Some(left?.outcome)),
+            }
         };
         let call = client.insist(NAME, format!("leave with {proof}"), wait + PATIENCE, leave).await;
-        if let Some(generation) = call.yes().filter(|left| left.all_are_out).and_then(|left| left.generation)
+        if let Some(generation) = call
+            .yes()
+            .and_then(Option::as_ref)
+            .filter(|left| left.all_are_out)
+            .and_then(|left| left.generation)
         {
             self.emptied.borrow_mut().push((call.answered, generation));
         }
@@ -168,6 +176,37 @@ mod tests {
     use super::*;
     use crate::dice::Dice;
     use crate::scripted::script;
+
+    /// It was told that its session had expired, which lived.
+    #[test]
+    fn who_enters_again_while_it_waits_to_leave_keeps_its_session() {
+        let request = async |app: App, caller: Caller| {
+            let config = Config { kind: Double, parties: 2, exact: false, timeout: None };
+            let create = Create { barrier: NAME.into(), config, members: Vec::new(), ttl: None };
+            barrier::create(&app, caller.clone(), create).await?;
+            let (ids, wait) = ([draw_session(), draw_session()], Duration::from_millis(500).into());
+            let enter = async |id| {
+                let attach = Attach::Session(id);
+                let entering = barrier::Entering::new(NAME.into(), None, attach.clone(), true, None)?;
+                let patience = Patience { attach, private: None, wait: Some(wait), keep: true };
+                app.claim(caller.clone(), patience, entering).await.map(drop)
+            };
+            for id in ids {
+                session::open(&app, caller.clone(), OpenSession::new(id, Millis(9000))).await?;
+                enter(id).await?;
+            }
+            let leaving = barrier::leaving(NAME.into(), None, Some(ids[0]), None)?;
+            let left = barrier::leave(&app, caller.clone(), leaving, wait).await?;
+            enter(ids[0]).await?;
+            Ok(awaited(left).await.err().map(|fault| fault.code))
+        };
+        script(1, async move |cluster| {
+            let client = Client::new(cluster, "party", Dice::new(0));
+            let call = client.call(NAME, "leave", Duration::from_secs(5), request).await;
+            ensure!(call.yes() == Some(&Some(Code::ClaimEnded)), "B2", NAME, "{call:?}");
+            Ok(())
+        });
+    }
 
     /// It was told that not all had come, also if they had and it was counted.
     #[test]
