@@ -16,9 +16,9 @@ pub struct Longest {
 #[cfg(feature = "steps")]
 mod counted {
     use std::sync::{Mutex, PoisonError};
-    use std::time::Instant;
 
     use coracle_store::steps;
+    use tokio::time::Instant;
 
     use super::Longest;
 

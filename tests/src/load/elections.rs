@@ -118,6 +118,10 @@ impl Candidate {
     async fn open(&mut self) -> bool {
         let call = self.now();
         let Some(reply) = self.caller.post("/v1/sessions?ttl=2s", "").await else { return false };
+        // The call was repeated, and the session of its first request has run out meanwhile.
+        if reply.status == 410 {
+            return false;
+        }
         assert_eq!(reply.status, 201, "{reply:?}");
         (self.session, self.renewed) = (reply.member("id"), call);
         true
