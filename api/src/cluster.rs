@@ -167,6 +167,12 @@ pub struct Version {
     pub version: String,
     /// Version of the API, `v1`.
     pub api: String,
+    /// The version of etcd whose protocols the node speaks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcdserver: Option<String>,
+    /// The same, where clients of etcd look for that of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcdcluster: Option<String>,
 }
 
 /// A hash of the whole state.

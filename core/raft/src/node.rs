@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use coracle_store::{Command, Program, Reply, Revision, Selection, SessionId, Settings, Store};
 use futures::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 pub use crate::figures::{Figures, MemberFigures};
@@ -298,6 +299,18 @@ impl Node {
     pub async fn wait_revision(&self, revision: Revision, deadline: Instant) -> Result<(), Circumstance> {
         let _timer = (self.0.shared.revision.reached() < revision.0).then(|| traced::during(Stage::CatchUp));
         self.0.shared.revision.wait(revision.0, deadline).await.map_err(|_| Circumstance::Behind)
+    }
+
+    /// The revision up to which every [`Watch`] has been told.
+    #[must_use]
+    pub fn announced(&self) -> Revision {
+        Revision(self.0.shared.revision.reached())
+    }
+
+    /// The cluster's id and the term, without the rest of a [`Status`].
+    #[must_use]
+    pub fn cluster_and_term(&self) -> (u128, u64) {
+        (self.0.cluster, self.0.raft.metrics().borrow_watched().current_term)
     }
 
     /// Time since this node last knew that it was up to date (for `max_stale`).

@@ -222,6 +222,7 @@ impl Inner {
             // With a key it is how a repeated receive takes its messages over.
             Action::Noop => command.idempotency.is_some(),
             Action::One(operation) => drains(operation),
+            Action::Etcd(ask) => ask.drains(),
             Action::Claim(claiming) => claiming.operation.is_none_or(drains),
         }
     }

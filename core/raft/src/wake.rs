@@ -15,6 +15,8 @@ use futures::task::AtomicWaker;
 #[derive(Default)]
 pub struct Hub {
     registered: AtomicU64,
+    /// See [`Watch::unsure_up_to`].
+    unsure: AtomicU64,
     inner: Mutex<Inner>,
 }
 
@@ -68,6 +70,7 @@ impl Hub {
 
     /// The state was replaced as a whole (a snapshot was installed): wake everybody.
     pub fn publish_all(&self, revision: Revision) {
+        self.unsure.fetch_max(revision.0, Ordering::AcqRel);
         let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         inner.slots.values().for_each(|slot| slot.tell(revision));
     }
@@ -100,6 +103,12 @@ impl Watch {
         }
         self.slot.waker.register(context.waker());
         self.take().map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// Changes up to this revision may have touched the selection though a later one is told as the first.
+    #[must_use]
+    pub fn unsure_up_to(&self) -> Revision {
+        Revision(self.hub.unsure.load(Ordering::Acquire))
     }
 
     fn take(&self) -> Option<Revision> {

@@ -6,7 +6,7 @@ use crate::claim::{self, ClaimId, Step};
 use crate::command::{Action, Command, Comparison, Condition, Operation, Principal, Transaction};
 use crate::ids::{Key, Timestamp};
 use crate::level::Level;
-use crate::limits::{IDEMPOTENCY_KEY_BYTES, OPERATIONS, TRANSACTION_KEYS};
+use crate::limits::{CHANGE_BYTES, IDEMPOTENCY_KEY_BYTES, OPERATIONS, TRANSACTION_KEYS};
 use crate::operations::{bounded, check_key, written_once};
 use crate::program::Program;
 use crate::record::Record;
@@ -80,7 +80,7 @@ fn change(
     action: Action,
     spared: Option<ClaimId>,
 ) -> Result<Outcome, Refusal> {
-    let before = state.revision;
+    let (before, kept) = (state.revision, state.history.bytes());
     let mut entry = Entry { txn: Txn::begin(state, who), program, who, removable: None };
     let result = entry.act(action);
     match &result {
@@ -89,6 +89,9 @@ fn change(
     }
     if state.revision > before {
         claim::end_stakes(state, program, spared);
+        if state.history.bytes() > kept + CHANGE_BYTES && state.level >= Level::FIVE {
+            state.forget_history();
+        }
     }
     result
 }
@@ -126,8 +129,9 @@ impl Entry<'_> {
                 self.txn.state.level = self.txn.state.level.max(level);
                 Ok(Outcome::None)
             }
+            Action::Etcd(ask) if self.txn.state.level >= Level::FIVE => self.ask(ask),
             // Below its level it is what it is to a build that does not know it.
-            Action::Claim(_) => Err(Refusal::Malformed),
+            Action::Claim(_) | Action::Etcd(_) => Err(Refusal::Malformed),
             Action::Advance => {
                 self.stall();
                 self.program.advance(&mut self.txn);
@@ -219,7 +223,7 @@ fn holds(view: View<'_>, program: &dyn Program, condition: &Condition) -> Result
 }
 
 impl Comparison {
-    fn holds<T: Ord>(self, actual: &T, than: &T) -> bool {
+    pub(crate) fn holds<T: Ord>(self, actual: &T, than: &T) -> bool {
         match self {
             Self::Equal => actual == than,
             Self::NotEqual => actual != than,

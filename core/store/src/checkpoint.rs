@@ -88,6 +88,8 @@ pub struct Delta {
     earlier: Vec<Delta>,
     head: Vec<u8>,
     changes: Vec<Arc<Change>>,
+    /// Rows that are in no change.
+    leases: Vec<(Key, Option<Arc<Record>>)>,
     former_replies: Vec<ReplyChange>,
     replies: Vec<SavedRow>,
     /// Chunks (by first revision) that compaction has made needless.
@@ -110,16 +112,30 @@ impl Delta {
     #[must_use]
     pub fn after(mut self, mut earlier: Self) -> Self {
         let mut all = std::mem::take(&mut earlier.earlier);
-        // Of several heads only the last is written.
-        let only_head = earlier.changes.is_empty()
-            && earlier.forgotten_chunks.is_empty()
-            && earlier.replies.is_empty()
-            && earlier.former_replies.is_empty();
         self.dirty |= earlier.dirty;
-        all.extend((!only_head).then_some(earlier));
+        // Of several heads only the last is written.
+        all.extend(earlier.has_rows().then_some(earlier));
         all.append(&mut self.earlier);
         self.earlier = all;
         self
+    }
+
+    /// Whether it has any of its own beside the head.
+    fn has_rows(&self) -> bool {
+        // All fields by name, so that a new one is not forgotten.
+        let Self {
+            changes,
+            leases,
+            former_replies,
+            replies,
+            forgotten_chunks,
+            earlier: _,
+            head: _,
+            chunks: _,
+            compacted: _,
+            dirty: _,
+        } = self;
+        changes.len() + leases.len() + former_replies.len() + replies.len() + forgotten_chunks.len() > 0
     }
 
     /// The parts in the order in which they were taken.
@@ -169,9 +185,13 @@ struct DeltaRows<'a> {
 impl<'a> DeltaRows<'a> {
     fn new(delta: &'a Delta, turn: &mut dyn FnMut()) -> Self {
         let mut keys = BTreeMap::new();
-        for event in delta.parts().flat_map(|part| &part.changes).flat_map(|change| &change.events) {
-            keys.insert(&event.key, event.record.as_ref());
-            turn();
+        for part in delta.parts() {
+            let changed =
+                part.changes.iter().flat_map(|change| &change.events).map(|it| (&it.key, &it.record));
+            for (key, record) in changed.chain(part.leases.iter().map(|(key, record)| (key, record))) {
+                keys.insert(key, record.as_ref());
+                turn();
+            }
         }
         let mut chunks = BTreeMap::new();
         for part in delta.parts() {
@@ -280,16 +300,20 @@ impl State {
         }
     }
 
+    /// Forget all of it.
+    pub(crate) fn forget_history(&mut self) {
+        while self.history.compacted() < self.revision {
+            self.compact(self.revision);
+        }
+    }
+
     pub(crate) fn take_delta(&mut self) -> Delta {
         let head = self.head();
         let former_replies = std::mem::take(&mut self.replies.former.unsaved);
         let mut replies = self.replies.take_rows();
         replies.extend(self.claims.take_rows());
-        let dirty = head != self.unsaved.head
-            || !self.unsaved.changes.is_empty()
-            || !self.unsaved.forgotten.is_empty()
-            || !former_replies.is_empty()
-            || !replies.is_empty();
+        let leases = self.leases.take_rows(&self.keys);
+        let dirty = head != self.unsaved.head;
         self.unsaved.head.clone_from(&head);
         let changes = std::mem::take(&mut self.unsaved.changes);
         let compacted = self.history.compacted();
@@ -299,7 +323,19 @@ impl State {
         }
         let forgotten_chunks = std::mem::take(&mut self.unsaved.forgotten);
         let earlier = Vec::new();
-        Delta { earlier, head, changes, former_replies, replies, forgotten_chunks, chunks, compacted, dirty }
+        let delta = Delta {
+            earlier,
+            head,
+            changes,
+            leases,
+            former_replies,
+            replies,
+            forgotten_chunks,
+            chunks,
+            compacted,
+            dirty,
+        };
+        Delta { dirty: dirty || delta.has_rows(), ..delta }
     }
 
     pub(crate) fn rows(&self) -> Vec<Row> {
@@ -352,6 +388,7 @@ impl State {
             replies_age: Some(self.replies.age).filter(|_| self.level >= Level::TWO),
             replies_forgotten: Some(self.replies.forgotten).filter(|forgotten| forgotten.0 > 0),
             lost: Some(self.lost.clone()).filter(|lost| !lost.is_empty()),
+            floor: Some(self.floor).filter(|floor| floor.0 > 0),
         };
         let mut bytes = vec![self.level.0];
         minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");
@@ -390,6 +427,9 @@ pub(crate) struct Head {
     /// Of each restore, the revision that it was made from and the epoch that it began.
     #[n(10)]
     pub lost: Option<Vec<(Revision, Epoch)>>,
+    /// See [`crate::Store::floor`].
+    #[n(11)]
+    pub floor: Option<Revision>,
 }
 
 /// The value of a reply row.

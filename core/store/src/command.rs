@@ -9,6 +9,7 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 use crate::claim::Claiming;
+use crate::etcd;
 use crate::ids::{Key, Millis, Revision, SessionId, Value};
 use crate::level::Level;
 use crate::record::ContentType;
@@ -100,6 +101,9 @@ pub enum Action {
     /// One operation, as a step of a claim. From level 3 on.
     #[n(9)]
     Claim(#[n(0)] Box<Claiming>),
+    /// What a program of etcd asks. From level 5 on.
+    #[n(10)]
+    Etcd(#[n(0)] etcd::Ask),
 }
 
 /// One session to expire or to doubt, as the leader last saw it.

@@ -7,7 +7,7 @@ use crate::command::{Expiry, OnExpire};
 use crate::flaw::Flaw;
 use crate::ids::{Family, Key, SessionId};
 use crate::level::Level;
-use crate::limits::{EXPIRE_KEYS, EXPIRE_SLICE, FORMER_SLICE};
+use crate::limits::{EXPIRE_KEYS, EXPIRE_SLICE, FORMER_SLICE, HOLDS};
 use crate::record::{Cause, Record};
 use crate::reply::{Outcome, Refusal};
 use crate::session::{self, Session};
@@ -48,6 +48,8 @@ impl Entry<'_> {
             dying.push(view.session(*id).ok_or(Refusal::SessionExpired(*id))?.into_owned());
             let mut held: Vec<Key> = view.attached(*id).cloned().collect();
             held.sort_by_key(|key| view.get(key).map(|record| record.mod_revision));
+            // A lease may have any number.
+            held.drain(..held.len().saturating_sub(HOLDS));
             outcomes.push(Outcome::Closed(held));
         }
         self.end(&dying, Cause::SessionClosed);

@@ -1,8 +1,8 @@
 //! The state hash: what every node must agree on at a revision.
 //!
 //! The hash of a state is built from the wrapping sum of its rows' hashes, so that one changed key costs two row
-//! hashes and never a scan. Only what a revision determines goes in: log time, compaction, settings, remembered
-//! replies and the askers of claims may move without a new revision and stay out.
+//! hashes and never a scan. Only what a revision determines goes in: log time, compaction, settings, leases,
+//! remembered replies and the askers of claims may move without a new revision and stay out.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -14,6 +14,9 @@ const INLINE_BYTES: usize = 1024;
 
 /// Hash of one row. `scratch` is only there to be reused.
 pub(crate) fn row(key: &Key, record: &Record, scratch: &mut Vec<u8>) -> u128 {
+    if crate::etcd::is_lease(record) {
+        return 0;
+    }
     let (content_type, other) = match &record.content_type {
         ContentType::Text => (0, ""),
         ContentType::Binary => (1, ""),

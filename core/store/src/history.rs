@@ -80,6 +80,10 @@ impl History {
         self.compacted
     }
 
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub fn size(&self) -> HistorySize {
         HistorySize {
             changes: self.changes.len(),

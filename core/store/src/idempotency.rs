@@ -228,6 +228,10 @@ fn is_final(refusal: &Refusal) -> bool {
         | Refusal::EpochChanged(_)
         | Refusal::GuardFailed(_)
         | Refusal::TooManyHolds(..)
+        | Refusal::NoKey(_)
+        | Refusal::Compacted(_)
+        | Refusal::FutureRevision(_)
+        | Refusal::LongAnswer(_)
         | Refusal::Program(_) => false,
     }
 }

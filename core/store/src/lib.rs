@@ -12,6 +12,7 @@ mod chunk;
 pub mod claim;
 pub mod command;
 pub mod epoch;
+pub mod etcd;
 pub mod excerpt;
 mod expiry;
 pub mod flaw;

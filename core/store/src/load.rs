@@ -137,6 +137,7 @@ impl Loader {
             settings: head.settings,
             level,
             token: head.token.unwrap_or_default(),
+            floor: head.floor.unwrap_or_default(),
             keys: Keys::build(self.keys),
             history: History::after(head.compacted),
             replies: self.replies,

@@ -6,6 +6,7 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 use crate::epoch::Epoch;
+use crate::etcd::Transacted;
 use crate::ids::{Key, Revision, SessionId, Timestamp};
 use crate::record::Record;
 
@@ -57,6 +58,9 @@ pub enum Outcome {
     /// A recipe's outcome, in the program's encoding.
     #[n(9)]
     Program(#[n(0)] ByteVec),
+    /// Of a transaction of etcd.
+    #[n(10)]
+    Etcd(#[n(0)] Transacted),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -149,6 +153,18 @@ pub enum Refusal {
     /// It names a session, token or receipt of before this epoch.
     #[n(16)]
     EpochChanged(#[n(0)] Epoch),
+    /// A put that keeps something of a key that is not there.
+    #[n(17)]
+    NoKey(#[n(0)] Key),
+    /// It names a revision before this one, the oldest there is.
+    #[n(18)]
+    Compacted(#[n(0)] Revision),
+    /// It names a revision behind this one, the newest.
+    #[n(19)]
+    FutureRevision(#[n(0)] Revision),
+    /// Its answer would have more bytes than this.
+    #[n(20)]
+    LongAnswer(#[n(0)] u64),
 }
 
 impl fmt::Display for Refusal {
@@ -174,6 +190,10 @@ impl fmt::Display for Refusal {
                 write!(f, "idempotency key expired carried={carried}ms forgotten={forgotten}ms")
             }
             Self::ReplyForgotten(revision) => write!(f, "done before, reply forgotten revision={revision}"),
+            Self::NoKey(key) => write!(f, "no such key key={key:?}"),
+            Self::Compacted(oldest) => write!(f, "compacted oldest={oldest}"),
+            Self::FutureRevision(newest) => write!(f, "future revision newest={newest}"),
+            Self::LongAnswer(limit) => write!(f, "answer too long limit={limit}"),
             Self::ClaimEnded => write!(f, "claim ended"),
             Self::EpochChanged(epoch) => write!(f, "of before a restore epoch={epoch}"),
             Self::TooManyKeys(limit) => write!(f, "too many keys to remove in one entry limit={limit}"),

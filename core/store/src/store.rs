@@ -6,6 +6,7 @@ use crate::checkpoint::{Delta, Row, Unsaved};
 use crate::claim::Claims;
 use crate::command::{Action, Idempotency, Principal, Settings};
 use crate::epoch::Epoch;
+use crate::etcd::Leases;
 use crate::hash;
 use crate::history::History;
 use crate::idempotency::Replies;
@@ -33,12 +34,15 @@ pub struct State {
     pub(crate) level: Level,
     /// The greatest fencing token ever given at level 2 and above.
     pub(crate) token: Revision,
+    /// See [`Store::floor`].
+    pub(crate) floor: Revision,
     pub(crate) keys: Keys,
     pub(crate) sessions: Sessions,
     pub(crate) history: History,
     pub(crate) replies: Replies,
     pub(crate) claims: Claims,
     pub(crate) unsaved: Unsaved,
+    pub(crate) leases: Leases,
     /// Where the events of an entry are gathered, only there to be reused.
     pub(crate) scratch: Vec<Event>,
     /// Of the entry that is being applied, only there for its change.
@@ -58,6 +62,15 @@ impl State {
         let written = self.keys.write(key, make);
         self.sessions.replaced(&written.key, written.previous.as_deref(), Some(&written.record));
         written
+    }
+
+    /// Make the next revision of what has been done to the keys.
+    pub(crate) fn advance(&mut self, events: Box<[Event]>) {
+        self.revision = self.revision.next();
+        let trace = self.trace.map(Box::new);
+        let change = Arc::new(Change { revision: self.revision, time: self.now, events, trace });
+        self.unsaved.push(change.clone());
+        self.history.push(change);
     }
 
     /// Reuse what the events of an entry were gathered in, unless one entry has made it large.

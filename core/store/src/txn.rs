@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::command::{Attach, OpenSession, Principal};
 use crate::epoch::Epoch;
+use crate::etcd::is_lease;
 use crate::flaw::Flaw;
 use crate::ids::{Family, Key, Revision, SessionId, Timestamp, Value};
 use crate::level::Level;
@@ -13,7 +14,7 @@ use crate::limits::{HOLDS, reserve_bytes};
 use crate::mvcc::{self, Written};
 use crate::operations::check_session;
 use crate::past::{Either, Past};
-use crate::record::{Cause, Change, ContentType, Event, Record};
+use crate::record::{Cause, ContentType, Event, Record};
 use crate::reply::Refusal;
 use crate::session::{self, Session};
 use crate::steps::step;
@@ -355,6 +356,7 @@ impl<'a> Txn<'a> {
         let revision = self.revision();
         let Draft { value, content_type, session } = draft;
         let Written { key, previous, record } = self.state.write(key, |current| {
+            let revision = if current.is_some_and(is_lease) { Revision(0) } else { revision };
             let (create_revision, version) = match current {
                 None => (revision, 1),
                 // Twice in one entry is one change.
@@ -369,6 +371,12 @@ impl<'a> Txn<'a> {
         self.left(previous.as_ref().and_then(|previous| previous.session), session);
         self.record(key, previous, Some(record), cause);
         version
+    }
+
+    /// Write a key that is not there, with the revisions that its record has.
+    pub(crate) fn insert(&mut self, key: Key, record: Arc<Record>) {
+        self.state.replace(&key, Some(&record));
+        self.record(key, None, Some(record), Cause::Command);
     }
 
     fn open(&mut self, open: &OpenSession, private: bool) -> Result<SessionId, Refusal> {
@@ -432,15 +440,12 @@ impl<'a> Txn<'a> {
             }
         }
         let Self { state, mut events, .. } = self;
-        events.retain(|event| event.record.is_some() || event.previous.is_some());
+        events.retain(|event| {
+            (event.record.is_some() || event.previous.is_some()) && !state.leases.takes(event)
+        });
         if !events.is_empty() {
-            state.revision = state.revision.next();
             // Exactly as large as it must be, for it stays.
-            let events = events.drain(..).collect();
-            let trace = state.trace.map(Box::new);
-            let change = Arc::new(Change { revision: state.revision, time: state.now, events, trace });
-            state.unsaved.push(change.clone());
-            state.history.push(change);
+            state.advance(events.drain(..).collect());
         }
         state.keep_scratch(events);
     }

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::aliases::Aliases;
 use crate::backup::Backups;
+use crate::etcd::Clients;
 use crate::fault::Fault;
 use crate::group::Divisions;
 use crate::lines::Lines;
@@ -45,6 +46,7 @@ pub struct Shared {
     pub waiters: Bound,
     pub streams: Bound,
     pub backups: Backups,
+    pub etcd: Clients,
     /// Changes of members that were refused.
     pub refusals: Reminder,
     /// Spans of calls, until they are exported.
@@ -77,6 +79,7 @@ impl App {
             waiters: Bound::new(config.max_waiters),
             streams: Bound::new(config.max_streams),
             backups: Backups::default(),
+            etcd: Clients::default(),
             refusals: Reminder::default(),
             spans: Arc::default(),
             withdrawals: watch::Sender::new(()),
@@ -116,6 +119,10 @@ impl App {
             return Err(Leave::Draining.into());
         }
         self.bounded(&self.streams, Kind::Stream, Code::TooManyStreams)
+    }
+
+    pub(crate) fn open_etcd_watch(&self) -> Result<Admitted, Fault> {
+        self.bounded(&self.etcd.watches, Kind::EtcdWatch, Code::TooManyStreams)
     }
 
     fn bounded(&self, bound: &Bound, kind: Kind, code: Code) -> Result<Admitted, Fault> {
@@ -226,7 +233,7 @@ pub struct Bound {
 }
 
 impl Bound {
-    fn new(max: usize) -> Self {
+    pub(crate) fn new(max: usize) -> Self {
         Self { now: AtomicUsize::new(0), max }
     }
 
@@ -263,6 +270,7 @@ enum Kind {
     Request,
     Waiter,
     Stream,
+    EtcdWatch,
 }
 
 impl Drop for Admitted {
@@ -271,6 +279,7 @@ impl Drop for Admitted {
             Kind::Request => self.app.requests.sub(),
             Kind::Waiter => self.app.waiters.sub(),
             Kind::Stream => self.app.streams.sub(),
+            Kind::EtcdWatch => self.app.etcd.watches.sub(),
         }
     }
 }

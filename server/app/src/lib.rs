@@ -29,6 +29,7 @@ pub mod census;
 pub mod cluster;
 pub mod counter;
 pub mod election;
+pub mod etcd;
 pub mod fence;
 pub mod group;
 pub mod health;

@@ -21,8 +21,8 @@ pub fn refused(refusal: &Refusal, revision: Revision) -> Fault {
         }
         Refusal::SessionExpired(session) => session_expired(*session),
         Refusal::SessionExists(session) => {
-            let detail = format!("the drawn session id is taken session={session}");
-            Fault::new(Code::Internal, detail).with("session", session)
+            let detail = format!("the session id is taken session={session}");
+            Fault::new(Code::AlreadyExists, detail).with("session", session)
         }
         Refusal::DuplicateKey(key) => {
             let detail = format!("the transaction changes a key twice key={}", key.name().escape_ascii());
@@ -52,6 +52,10 @@ pub fn refused(refusal: &Refusal, revision: Revision) -> Fault {
             let detail = format!("the first request with this Idempotency-Key was done done_revision={done}");
             Fault::new(Code::ReplyForgotten, detail).with("done_revision", done)
         }
+        Refusal::NoKey(key) => crate::kv::not_found(key, revision),
+        Refusal::Compacted(oldest) => compacted(*oldest),
+        Refusal::FutureRevision(newest) => HistoryError::Future(*newest).into(),
+        Refusal::LongAnswer(max) => too_large("answer_bytes", *max, None),
         Refusal::ClaimEnded => crate::claim::ended(),
         Refusal::EpochChanged(epoch) => epoch_changed("session, token or receipt", *epoch),
         Refusal::TooManyKeys(max) => {

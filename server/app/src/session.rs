@@ -248,7 +248,7 @@ impl Shown {
     /// A session by its printed id, without what [`fill_in`] knows.
     #[must_use]
     pub fn by_id(view: View<'_>, id: &str) -> Option<Self> {
-        Some(Self::of(view, &*view.session(id.parse().ok()?)?))
+        Some(Self::of(view, &*view.session(SessionId(u64::from_str_radix(id, 16).ok()?))?))
     }
 }
 

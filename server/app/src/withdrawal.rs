@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coracle_raft::world;
 use coracle_recipes as recipes;
-use coracle_store::{Action, Asker, Claiming, Operation, SessionId, Stake, Step};
+use coracle_store::{Action, Asker, Claiming, Operation, SessionId, Stake, Step, etcd};
 use tokio::time::Instant;
 
 use crate::{App, Caller};
@@ -27,6 +27,7 @@ pub struct Withdrawal {
 /// What takes something back. Encoded when it is needed, which is hardly ever.
 pub enum Undo {
     Close(SessionId),
+    Etcd(etcd::Transaction),
     Program(Box<recipes::Operation>),
     /// A request wants these stakes no more; each with what gives it back, if no other request has asked for it.
     Abandon(Asker, Vec<(Stake, recipes::Operation)>),
@@ -46,6 +47,7 @@ impl Undo {
         };
         match self {
             Self::Close(session) => vec![Action::One(Operation::CloseSession(session))],
+            Self::Etcd(transaction) => vec![Action::Etcd(etcd::Ask::Transact(transaction))],
             Self::Program(operation) => vec![Action::One(operation.encode())],
             Self::Abandon(asker, stakes) => stakes
                 .into_iter()

@@ -150,6 +150,7 @@ settings! {
     listen: SocketAddr = "127.0.0.1:7070" "ADDR" "Where clients connect (HTTP): HOST:PORT, PORT on loopback, :PORT on all addresses; who joins a cluster on other machines listens where they reach this one";
     peer_listen: SocketAddr = "127.0.0.1:7071" "ADDR" "Where the other nodes connect; as for --listen";
     metrics_listen: Option<SocketAddr> = "" "ADDR" "A further port with only /livez, /readyz and /metrics, in plain HTTP and without certificates; as for --listen [default: none]";
+    etcd_listen: Option<SocketAddr> = "" "ADDR" "A further port for clients, such as etcd's 127.0.0.1:2379; each port for clients speaks all protocols; as for --listen [default: none]";
     advertise_url: Option<String> = "" "URL" "Base URL by which clients reach this node [default: from --listen]" => rules::base_url;
     advertise_peer: Option<String> = "" "HOST:PORT" "Address by which the other nodes reach this one [default: from --initial-cluster or --peer-listen]" => rules::peer;
     initial_cluster: Founders = "" "LIST" "Founding members, the same text on each: n1=host:7071,n2=host:7071,... [default: a cluster of one]" => Former::founders;
@@ -171,6 +172,8 @@ settings! {
     history_age: Span = "10m" "DURATION" "Old revisions are kept at least this long, unless the next two are exceeded";
     history_count: u64 = "100000" "N" "Changes kept at most";
     history_bytes: ByteSize = "64MiB" "SIZE" "Bytes of changes kept at most";
+    etcd_history: bool = "false" "" "Keep old revisions until a client compacts them, as etcd does: no bound of age or count, and --history-bytes 512MiB, unless those are given";
+    etcd_progress_interval: Span = "5s" "DURATION" "A quiet watch of etcd that asks for it is told its progress this often" => rules::positive;
     max_value: ByteSize = "1MiB" "SIZE" "Largest value, at most 1MiB" => rules::positive;
     max_connections: usize = "12000" "N" "Client connections at once" => rules::positive;
     max_requests: usize = "4096" "N" "Requests worked on at once; renewals, releases and deletes are always taken" => rules::positive;
@@ -292,6 +295,15 @@ impl Config {
         {
             format!(
                 "metrics_listen needs a port of its own: clients or peers have this one address={metrics}"
+            )
+        } else if let Some(etcd) = self.etcd_listen
+            && [self.listen, self.peer_listen]
+                .iter()
+                .chain(&self.metrics_listen)
+                .any(|it| places::overlap(etcd, *it))
+        {
+            format!(
+                "etcd_listen needs a port of its own; that of listen speaks etcd's protocols without it address={etcd}"
             )
         } else if self.learner && self.join.is_empty() {
             "--learner goes with --join: who founds a cluster votes".to_owned()

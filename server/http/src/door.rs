@@ -6,6 +6,7 @@ pub mod activity;
 pub mod edge;
 mod event_source;
 pub mod front;
+pub mod guest;
 pub mod hosts;
 pub mod link;
 pub mod message;

@@ -33,6 +33,7 @@ pub use ask::json::JsonBody;
 pub use cluster::cluster_id;
 pub use door::accept::{Listening, listen};
 pub use door::edge::Edge;
+pub use door::guest::{Guest, Visit};
 pub use door::hosts::Hosts;
 pub use door::probes::Probes;
 pub use routes::openapi::text as document;

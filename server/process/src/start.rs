@@ -10,7 +10,7 @@ use coracle_app::App;
 use coracle_host::addresses::{self, Told};
 use coracle_host::config::{self, Config};
 use coracle_host::{descriptors, memory, telemetry};
-use coracle_http::{Edge, Hosts, Listening, Probes};
+use coracle_http::{Edge, Hosts, Listening, Probes, Visit};
 use coracle_raft::network::tls::{Acceptor, ClientAuth, EdgeTls, PeerTls};
 use coracle_raft::node::{Node, Options, Start, StartError, Wishes};
 use coracle_raft::types::Member;
@@ -32,6 +32,9 @@ const HAND_OVER: Duration = Duration::from_secs(2);
 const WITHDRAWALS: Duration = Duration::from_secs(3);
 const PROCESS: Duration = Duration::from_millis(600);
 
+/// In milliseconds.
+const A_CENTURY: u64 = 36_500 * 86_400_000;
+
 /// What peers say to a node that was taken out.
 const REMOVED: &str = "removed from the cluster";
 
@@ -44,6 +47,8 @@ pub enum RunError {
     Listen { address: SocketAddr, reason: std::io::Error },
     #[error("cannot listen for metrics on {address}: {reason}: see --metrics-listen")]
     MetricsListen { address: SocketAddr, reason: std::io::Error },
+    #[error("cannot listen for clients of etcd on {address}: {reason}: see --etcd-listen")]
+    EtcdListen { address: SocketAddr, reason: std::io::Error },
     #[error("{0}")]
     Tls(#[from] coracle_raft::network::tls::TlsError),
     #[error("{0}")]
@@ -134,6 +139,7 @@ impl Server {
         let address =
             listener.local_addr().map_err(|reason| RunError::Listen { address: config.listen, reason })?;
         config.listen = address;
+        let listeners = [listener].into_iter().chain(etcd_listener(&config).await?).collect();
         let told = Told::new(&config, Some(own));
         let (peer, client) = (told.peer.unwrap_or_default(), told.client.unwrap_or_default());
         let (peer, is_advertised) = (home.place(&config, peer), config.advertise_peer.is_some());
@@ -151,11 +157,11 @@ impl Server {
             data = %config.data.display(), tls = acceptor.is_tls(), connections = config.max_connections, "serving"
         );
         say_how_to_grow(&config, &node, &client);
-        let edge = Edge::new(App::new(node.clone(), config), hosts);
+        let edge = Edge::new(App::new(node.clone(), config), hosts, etcd);
         crate::certificates::watch(&edge);
         tokio::spawn(edge.app.clone().find_itself());
         crate::backup::start(&edge.app);
-        let listening = coracle_http::listen(listener, acceptor, edge.clone());
+        let listening = coracle_http::listen(listeners, acceptor, edge.clone());
         if let Some(probes) = &probes {
             probes.show(edge.clone());
         }
@@ -240,6 +246,24 @@ async fn probes(config: &Config) -> Result<Option<Probes>, RunError> {
     Ok(Some(Probes::listen(listener)))
 }
 
+async fn etcd_listener(config: &Config) -> Result<Option<TcpListener>, RunError> {
+    let Some(address) = config.etcd_listen else { return Ok(None) };
+    let failed = |reason| RunError::EtcdListen { address, reason };
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    tracing::info!(listen = %listener.local_addr().map_err(failed)?, "a further port for clients of etcd");
+    Ok(Some(listener))
+}
+
+/// The protocols of etcd come by the connections of HTTP.
+fn etcd(request: &coracle_etcd::Request) -> Option<Visit> {
+    let route = coracle_etcd::route(request)?;
+    Some(Visit {
+        route: route.name(),
+        is_open_to_browsers: route.is_open_to_browsers(),
+        answer: Box::new(move |app, principal, request| Box::pin(route.answer(app, principal, request))),
+    })
+}
+
 fn acceptor(config: &Config) -> Result<Acceptor, RunError> {
     let (Some(certificate), Some(key)) = (&config.tls_cert, &config.tls_key) else {
         return Ok(Acceptor::plain());
@@ -269,11 +293,22 @@ fn options(config: &Config, member: Member, start: Start) -> Options {
     let mut options = Options::new(config.data.clone(), member, config.peer_listen, start);
     options.peer_tls = peer_tls(config);
     options.founding_quota = memory::quota(memory::available());
+    let preset = |bound: u64| config.etcd_history.then_some(bound);
     options.wishes = Wishes {
         quota_bytes: config.is_given("quota").then_some(config.quota.0),
-        history_age: config.is_given("history_age").then(|| Millis(config.history_age.as_millis())),
-        history_count: config.is_given("history_count").then_some(config.history_count),
-        history_bytes: config.is_given("history_bytes").then_some(config.history_bytes.0),
+        history_age: config
+            .is_given("history_age")
+            .then(|| config.history_age.as_millis())
+            .or(preset(A_CENTURY))
+            .map(Millis),
+        history_count: config
+            .is_given("history_count")
+            .then_some(config.history_count)
+            .or(preset(u32::MAX.into())),
+        history_bytes: config
+            .is_given("history_bytes")
+            .then_some(config.history_bytes.0)
+            .or(preset(512 << 20)),
     };
     options.checkpoint_bytes = config.checkpoint_bytes.0;
     options.checkpoint_interval = config.checkpoint_interval.as_duration();

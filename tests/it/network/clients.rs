@@ -20,7 +20,7 @@ async fn a_proxy_without_its_node_is_left() {
     assert_eq!(client.endpoint(), cluster.nodes[0].url());
 }
 
-/// An HTTP/2 connection has 256 streams.
+/// An HTTP/2 connection of older nodes, and of many proxies, has no more than 256 streams.
 #[tokio::test(flavor = "multi_thread")]
 async fn renewals_pass_a_connection_that_is_full() {
     let mut cluster = Cluster::prepare(1);

@@ -29,6 +29,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("server/host", &["coracle-api", "coracle-store", "coracle-raft"]),
     ("server/app", &["coracle-api", "coracle-store", "coracle-raft", "coracle-recipes", "coracle-host"]),
     ("server/http", BELOW_A_PROTOCOL),
+    ("server/etcd", BELOW_A_PROTOCOL),
     (
         "server/process",
         &[
@@ -40,6 +41,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "coracle-host",
             "coracle-app",
             "coracle-http",
+            "coracle-etcd",
         ],
     ),
     ("clients/rust", &["coracle-api", "coracle-tls"]),
@@ -62,6 +64,7 @@ const ONLY_IN: &[(&str, &str)] = &[
     ("openraft-macros", "core/raft"),
     ("redb", "core/raft"),
     ("axum", "server/http"),
+    ("tonic", "server/etcd"),
     ("matchit", "server/http"),
 ];
 

@@ -78,6 +78,10 @@ impl Deadlines {
         let ttl = Duration::from_millis(session.ttl.0);
         let at = now + ttl;
         let (id, suspect) = (session.id, session.suspect.is_some());
+        // A lease with the id of one before it.
+        if self.sessions.get(&id).is_some_and(|known| known.ttl != ttl) {
+            self.remove(id);
+        }
         if let Some(known) = self.sessions.get_mut(&id) {
             if session.generation > known.generation {
                 known.generation = session.generation;

@@ -42,12 +42,12 @@ pub async fn run(node: Arc<Inner>) {
 /// One term: every session gets its full time, then the clock runs until the lead is lost.
 async fn reign(node: &Arc<Inner>, term: CommittedLeaderId) {
     let mut watch = node.shared.hub.watch(Selection::Prefix(vec![Family::SESSION.0]));
-    let mut seen = {
+    let (mut seen, mut leases) = {
         let applied = node.shared.read();
         let (mut table, now) = (Deadlines::default(), Instant::now());
         applied.store.sessions().for_each(|session| table.arm(session, now));
         *node.deadlines() = Some(table);
-        applied.store.revision()
+        (applied.store.revision(), applied.store.leases_after(0).0)
     };
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -58,6 +58,7 @@ async fn reign(node: &Arc<Inner>, term: CommittedLeaderId) {
             _ = watch.changed() => seen = follow(node, seen),
             Some(()) = under_way.next() => seen = follow(node, seen),
             _ = tick.tick(), if under_way.len() < UNDER_WAY => {
+                leases = follow_leases(node, leases);
                 let due = node.deadlines().as_mut().map(|table| table.due(Instant::now(), limits::EXPIRE_SLICE));
                 let Some(Due { expired, suspect, renewed }) = due else { continue };
                 if [expired.len(), suspect.len(), renewed.len()].contains(&limits::EXPIRE_SLICE) {
@@ -90,6 +91,28 @@ fn follow(node: &Inner, seen: Revision) -> Revision {
         Err(_) => applied.store.sessions().for_each(|session| table.arm(session, now)),
     }
     applied.store.revision()
+}
+
+/// The same for leases, which are in no change.
+fn follow_leases(node: &Inner, seen: u64) -> u64 {
+    let applied = node.shared.read();
+    let mut guard = node.deadlines();
+    let Some(table) = guard.as_mut() else { return seen };
+    let (now, (count, news)) = (Instant::now(), applied.store.leases_after(seen));
+    let Some(news) = news else {
+        applied.store.sessions().for_each(|session| table.arm(session, now));
+        return count;
+    };
+    for (id, lives) in news {
+        // Its id may have been granted again, and that lease been renewed: then its time begins anew.
+        if !lives {
+            table.remove(id);
+        }
+        if let Some(session) = applied.store.session(id) {
+            table.arm(session, now);
+        }
+    }
+    count
 }
 
 fn note(table: &mut Deadlines, event: &Event, now: Instant) {

@@ -1,4 +1,4 @@
-//! History that is over its bounds: the leader proposes what to forget.
+//! History that is over its bounds, or that a client of etcd has compacted: the leader proposes what to forget.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,8 @@ fn compact(store: &Store, now: Timestamp, is_full: bool) -> Option<Action> {
     let mut over_bytes = (size.bytes as u64).saturating_sub(settings.history_bytes);
     let mut upto: Option<Revision> = None;
     for change in store.changes_after(store.compact_revision()).ok()?.take(SLICE) {
-        if over_count == 0 && over_bytes == 0 && change.time.0 >= horizon {
+        if over_count == 0 && over_bytes == 0 && change.time.0 >= horizon && change.revision >= store.floor()
+        {
             break;
         }
         over_count = over_count.saturating_sub(1);

@@ -115,7 +115,9 @@ impl Inner {
             && !known.voter
             && known.matched.is_none()
             && !self.peers_seen.has_acknowledged(id);
-        if !is_same && (member.key.is_none() || !is_unused || old.name != member.name) {
+        // etcd's tools announce an address, which stands for the name until the member comes.
+        let is_meant = old.name == member.name || (old.name == old.peer && old.peer == member.peer);
+        if !is_same && (member.key.is_none() || !is_unused || !is_meant) {
             let was_here = member.key.is_some() && old.name == member.name;
             return Err(if was_here { MemberError::Replaced(id) } else { MemberError::Exists(id) });
         }

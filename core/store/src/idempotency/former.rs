@@ -148,6 +148,10 @@ fn outcome_bytes(outcome: &Outcome) -> usize {
         Outcome::Transaction(transaction) => transaction.results.iter().map(|o| 128 + outcome_bytes(o)).sum(),
         Outcome::Closed(keys) => keys.iter().map(|key| key.as_bytes().len() + 32).sum(),
         Outcome::Program(bytes) => bytes.len(),
-        Outcome::None | Outcome::Session(_) | Outcome::Expired(_) | Outcome::Compacted(_) => 0,
+        Outcome::None
+        | Outcome::Session(_)
+        | Outcome::Expired(_)
+        | Outcome::Compacted(_)
+        | Outcome::Etcd(_) => 0,
     }
 }

@@ -93,6 +93,7 @@ impl Model {
         let outcome = match &command.action {
             Action::Noop | Action::Raise(_) => Outcome::None,
             Action::Claim(_) => unreachable!("claims have their model where the recipes are"),
+            Action::Etcd(_) => unreachable!("etcd has a model of its own"),
             Action::Advance => {
                 let stalled: Vec<Session> =
                     work.sessions().filter(|s| stalls_at(s).is_some_and(|at| at <= work.now)).collect();

@@ -30,10 +30,10 @@ use crate::door::watched::Watched;
 
 /// Head of a request, the request line included.
 pub(super) const HEAD_BYTES: usize = 64 * 1024;
-/// Requests at once on one HTTP/2 connection.
-const H2_STREAMS: u32 = 256;
+/// Requests at once on one HTTP/2 connection. Clients of etcd keep one, and some make a stream of each watch.
+const H2_STREAMS: u32 = 16_384;
 /// Requests that are cancelled before they are read: a client gives up all of them, and their retries, while a node is paused.
-const H2_RESETS: usize = 4 * H2_STREAMS as usize;
+const H2_RESETS: usize = H2_STREAMS as usize;
 /// What the kernel takes of an answer before it can send it: else it takes 4 MiB for each client that does not read.
 #[cfg(target_os = "linux")]
 const KERNEL_BYTES: u32 = 128 * 1024;
@@ -47,14 +47,14 @@ pub struct Listening {
     sweeping: tokio::task::JoinHandle<()>,
 }
 
-/// Begin to accept.
+/// Begin to accept, on all ports alike and within the same bounds.
 #[must_use]
-pub fn listen(listener: TcpListener, acceptor: Acceptor, edge: Edge) -> Listening {
+pub fn listen(listeners: Vec<TcpListener>, acceptor: Acceptor, edge: Edge) -> Listening {
     let (stop, connections) = (CancellationToken::new(), TaskTracker::new());
     let sweep = Sweep::new(&edge.config);
     let sweeping = tokio::spawn(sweep.clone().run());
     let accepting =
-        tokio::spawn(accept(listener, acceptor, edge, sweep.clone(), stop.clone(), connections.clone()));
+        tokio::spawn(accept(listeners, acceptor, edge, sweep.clone(), stop.clone(), connections.clone()));
     Listening { stop, connections, sweep, accepting, sweeping }
 }
 
@@ -79,7 +79,7 @@ impl Listening {
 }
 
 async fn accept(
-    listener: TcpListener,
+    mut listeners: Vec<TcpListener>,
     acceptor: Acceptor,
     edge: Edge,
     sweep: Arc<Sweep>,
@@ -89,10 +89,19 @@ async fn accept(
     let service = Service::new(edge.clone());
     let servers = Arc::new([server().http1_only(), server().http2_only()]);
     loop {
+        // A busy port does not keep the other waiting.
+        listeners.reverse();
+        let next = poll_fn(|context| {
+            listeners
+                .iter()
+                .map(|port| port.poll_accept(context))
+                .find(Poll::is_ready)
+                .unwrap_or(Poll::Pending)
+        });
         let accepted = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            accepted = listener.accept() => accepted,
+            accepted = next => accepted,
         };
         match accepted {
             Ok((tcp, _)) if connections.len() >= edge.config.max_connections => {
@@ -201,6 +210,9 @@ impl Connection {
     async fn serve(&self, link: &Arc<Link>, peer: Arc<Peer>, multiplexed: bool) -> Order {
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let activity = self.sweep.watch(waker);
+        if multiplexed {
+            activity.multiplex();
+        }
         let (service, watched, edge) = (self.service.clone(), activity.clone(), self.edge.clone());
         let handler = hyper::service::service_fn(move |mut request: Request| {
             let (service, peer, edge) = (service.clone(), peer.clone(), edge.clone());

@@ -17,6 +17,7 @@ use http::{HeaderValue, Version, header};
 use tokio::time::Instant;
 
 use crate::door::edge::Edge;
+use crate::door::guest::Relayed;
 use crate::door::message::{Body, Response};
 use crate::door::unsent::{Rest, SMALL};
 
@@ -211,6 +212,11 @@ impl Activity {
         }
     }
 
+    /// It speaks HTTP/2, before any request says so.
+    pub fn multiplex(&self) {
+        self.multiplexed.store(true, Ordering::Relaxed);
+    }
+
     pub fn answering(&self) -> bool {
         self.open.load(Ordering::Relaxed) > 0
     }
@@ -233,11 +239,11 @@ impl Activity {
         // HTTP/2 gets a GOAWAY first, so that a request which is on its way is not lost.
         let notice = if self.multiplexed.load(Ordering::Relaxed) { head } else { 0 };
         if over(&self.blocked_since, idle)
-            || rests(&self.head_since, head)
+            || rests(&self.head_since, head.saturating_add(notice))
             || rests(&self.last, idle.saturating_add(notice))
         {
             Order::Close
-        } else if rests(&self.last, idle) {
+        } else if rests(&self.last, idle) || rests(&self.head_since, head) {
             Order::Finish
         } else {
             Order::GoOn
@@ -274,6 +280,11 @@ impl Open {
                     edge,
                     open: Some(self),
                 }))
+            }
+            // gRPC says a refusal in a head that ends the stream.
+            Body::Guest(body) if http_body::Body::is_end_stream(&body) => Body::Empty,
+            Body::Guest(body) => {
+                Body::Streamed(axum::body::Body::new(Relayed { body, rest: None, edge, _open: self }))
             }
             // A stored value is there anyway, whoever reads it.
             Body::Whole(bytes) if bytes.len() > SMALL && bytes.is_unique() => {

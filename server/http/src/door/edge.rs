@@ -7,6 +7,7 @@ use coracle_app::App;
 use coracle_host::memory;
 use http::HeaderValue;
 
+use crate::door::guest::Guest;
 use crate::door::hosts::Hosts;
 use crate::door::metrics::Metrics;
 use crate::door::overload::Overload;
@@ -22,6 +23,7 @@ pub struct Shared {
     pub app: App,
     pub metrics: Metrics,
     pub hosts: Hosts,
+    pub guest: Guest,
     /// Large bodies on their way.
     pub unsent: Arc<Unsent>,
     pub made: Made,
@@ -47,13 +49,14 @@ impl Deref for Shared {
 
 impl Edge {
     #[must_use]
-    pub fn new(app: App, hosts: Hosts) -> Self {
+    pub fn new(app: App, hosts: Hosts, guest: Guest) -> Self {
         let unsent = app.config.max_unsent.unwrap_or_else(|| memory::unsent(memory::available()));
         Self(Arc::new(Shared {
             member: HeaderValue::from(app.id()),
             overload: Overload::new(app.config.max_requests),
             metrics: Metrics::default(),
             hosts,
+            guest,
             unsent: Unsent::new(unsent.0),
             made: Made::default(),
             app,

@@ -17,6 +17,7 @@ use crate::ask::call::{Call, Peer};
 use crate::door::account::{self, Account, TRACEPARENT};
 use crate::door::edge::Edge;
 use crate::door::event_source::EventSource;
+use crate::door::guest::Visit;
 use crate::door::hosts;
 use crate::door::link::{Gone, Link, while_there};
 use crate::door::message::{Body, Request, Response};
@@ -48,6 +49,11 @@ impl Service {
     pub async fn answer(self, request: Request, peer: Arc<Peer>) -> Result<Response, Gone> {
         let started = Instant::now();
         let Self(edge) = self;
+        if !request.uri().path().starts_with("/v1/")
+            && let Some(visit) = (edge.guest)(&request)
+        {
+            return Ok(Box::pin(visited(&edge, visit, request, &peer)).await);
+        }
         let id = RequestId::next();
         let method = request.method().clone();
         let mut account = Account::open(&edge, &request, &peer, id);
@@ -115,6 +121,29 @@ impl Service {
         }
         Ok(response)
     }
+}
+
+/// The answer of a guest, counted, logged and traced as ours are.
+async fn visited(edge: &Edge, visit: Visit, request: Request, peer: &Peer) -> Response {
+    let (started, id, method) = (Instant::now(), RequestId::next(), request.method().clone());
+    let mut account = Account::open(edge, &request, peer, id);
+    let closes = request.version() < Version::HTTP_2 && (is_last(&request) || edge.is_leaving());
+    let checked = if visit.is_open_to_browsers { check(edge, &request, peer) } else { Ok(()) };
+    let answer = checked.map(|()| (visit.answer)(edge.app.clone(), peer.principal.clone(), request));
+    let handled = Box::pin(async move { Ok(answer?.await.map(Body::Guest)) });
+    let mut response = sound(&id, account.as_deref(), handled).await;
+    if let Some(Carried(problem)) = response.extensions_mut().remove() {
+        response = written(edge, *problem, &id, account.as_deref_mut());
+    }
+    if closes {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    let status = response.extensions().get().copied().unwrap_or(response.status());
+    edge.metrics.answered(visit.route, &method, status, started.elapsed());
+    if let Some(account) = &mut account {
+        (account.route, account.status) = (visit.route, Some(status));
+    }
+    response
 }
 
 /// Whether no request can follow on its connection: the end of its body is in doubt, or too far away.

@@ -9,6 +9,7 @@ use futures::Stream;
 use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 
+use crate::door::guest::GuestBody;
 use crate::door::unsent::TooSlow;
 
 pub type Request = http::Request<Incoming>;
@@ -21,6 +22,8 @@ pub enum Body {
     Empty,
     Whole(Bytes),
     Streamed(body::Body),
+    /// Only on its way to [`crate::door::activity::Open::until_sent`], which makes it a streamed one.
+    Guest(GuestBody),
 }
 
 impl Body {
@@ -56,7 +59,7 @@ impl http_body::Body for Body {
         match self {
             Self::Empty => true,
             Self::Whole(bytes) => bytes.is_empty(),
-            Self::Streamed(_) => false,
+            Self::Streamed(_) | Self::Guest(_) => false,
         }
     }
 
@@ -64,7 +67,7 @@ impl http_body::Body for Body {
         match self {
             Self::Empty => SizeHint::with_exact(0),
             Self::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Self::Streamed(_) => SizeHint::default(),
+            Self::Streamed(_) | Self::Guest(_) => SizeHint::default(),
         }
     }
 }

@@ -28,7 +28,7 @@ pub fn answer(mut response: Response) -> Response {
         return response;
     }
     response.map(|body| match body {
-        Body::Empty => Body::Empty,
+        other @ (Body::Empty | Body::Guest(_)) => other,
         Body::Whole(json) => Body::Whole(in_base64(&json).unwrap_or(json)),
         Body::Streamed(pieces) => {
             let mut begun = BytesMut::new();

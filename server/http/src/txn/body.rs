@@ -53,6 +53,7 @@ fn write_result(out: &mut Vec<u8>, word: &str, result: &Outcome) {
         | Outcome::Closed(_)
         | Outcome::Transaction(_)
         | Outcome::Expired(_)
+        | Outcome::Etcd(_)
         | Outcome::Compacted(_) => {}
     }
     out.push(b'}');

@@ -1,0 +1,84 @@
+//! Leases: sessions whose rows have revision 0 and are in no change.
+//!
+//! etcd's programs count on it that only keys take revisions. So a lease is in neither the history nor the hash of a
+//! revision, and what would learn of it from the history learns it here: the checkpoint, and the leader's clock.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::LONGEST_TTL;
+use crate::command::{OpenSession, Principal};
+use crate::ids::{Key, Millis, Revision, SessionId};
+use crate::limits::TTL_MS;
+use crate::mvcc::{self, Keys};
+use crate::record::{ContentType, Event, Record};
+use crate::reply::Refusal;
+use crate::session::{self, Session};
+use crate::txn::Txn;
+
+/// Beginnings and ends that are kept for the leader, who looks ten times a second.
+const RECENT: usize = 16_384;
+
+/// Whether it is the row of a lease.
+pub(crate) fn is_lease(record: &Record) -> bool {
+    record.mod_revision == Revision(0)
+}
+
+pub(super) fn grant(txn: &mut Txn<'_>, who: &Principal, id: SessionId, ttl: Millis) -> Result<(), Refusal> {
+    let nearest = ttl.0.clamp(*TTL_MS.start(), LONGEST_TTL.0);
+    if nearest != ttl.0 {
+        return Err(Refusal::OutOfBounds("ttl".into(), nearest, ttl.0));
+    }
+    if id.0 == 0 || txn.view().session(id).is_some() {
+        return Err(Refusal::SessionExists(id));
+    }
+    let session = Session::opened(&OpenSession::new(id, ttl), who.clone(), txn.now(), false);
+    // Clients choose ids, also again: the expiry of a lease before this one must not name it.
+    let (key, value) = (session::key(id), Session { generation: txn.now().0, ..session }.encode());
+    txn.make_room(usize::try_from(mvcc::size(&key, value.len())).unwrap_or(usize::MAX))?;
+    let (none, content_type) = (Revision(0), ContentType::Binary);
+    let row =
+        Record { value, content_type, create_revision: none, mod_revision: none, version: 1, session: None };
+    txn.insert(key, Arc::new(row));
+    Ok(())
+}
+
+/// What has happened to leases. No part of the replicated state.
+#[derive(Default)]
+pub(crate) struct Leases {
+    unsaved: BTreeSet<Key>,
+    /// Which one began, or else ended; the last of `count`.
+    recent: VecDeque<(SessionId, bool)>,
+    count: u64,
+}
+
+impl Leases {
+    /// Take an event if it is one of a lease.
+    pub fn takes(&mut self, event: &Event) -> bool {
+        if !event.record.as_ref().or(event.previous.as_ref()).is_some_and(|record| is_lease(record)) {
+            return false;
+        }
+        self.unsaved.insert(event.key.clone());
+        if self.recent.len() == RECENT {
+            self.recent.pop_front();
+        }
+        self.recent.extend(session::id_of(&event.key).map(|id| (id, event.record.is_some())));
+        self.count += 1;
+        true
+    }
+
+    /// The rows that the checkpoint does not have, as they are now.
+    pub fn take_rows(&mut self, keys: &Keys) -> Vec<(Key, Option<Arc<Record>>)> {
+        let row = |key| {
+            let record = keys.get(&key).cloned();
+            (key, record)
+        };
+        std::mem::take(&mut self.unsaved).into_iter().map(row).collect()
+    }
+
+    pub fn after(&self, seen: u64) -> (u64, Option<impl Iterator<Item = (SessionId, bool)>>) {
+        let new = self.count.checked_sub(seen).and_then(|new| usize::try_from(new).ok());
+        let old = new.and_then(|new| self.recent.len().checked_sub(new));
+        (self.count, old.map(|old| self.recent.range(old..).copied()))
+    }
+}

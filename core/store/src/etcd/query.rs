@@ -1,0 +1,162 @@
+//! A range as etcd reads it: counted whole, then filtered, sorted and cut.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use minicbor::{Decode, Encode};
+
+use super::Keys;
+use crate::ids::{Key, Revision};
+use crate::record::Record;
+use crate::reply::Refusal;
+use crate::store::State;
+use crate::txn::View;
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Query {
+    #[n(0)]
+    pub keys: Keys,
+    /// `None` is now.
+    #[n(1)]
+    pub at: Option<Revision>,
+    /// So many at most; `None` is all. With 0 they are only counted.
+    #[n(2)]
+    pub limit: Option<u64>,
+    /// Those that are equal in this come in the order of their keys.
+    #[n(3)]
+    pub sort: Sort,
+    #[n(4)]
+    pub descending: bool,
+    #[n(5)]
+    pub without_values: bool,
+    /// Least and greatest `create_revision`.
+    #[n(6)]
+    pub created: Option<(i64, i64)>,
+    #[n(7)]
+    pub modified: Option<(i64, i64)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Sort {
+    #[n(0)]
+    Key,
+    #[n(1)]
+    Version,
+    #[n(2)]
+    Created,
+    #[n(3)]
+    Modified,
+    #[n(4)]
+    Value,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Found {
+    #[n(0)]
+    pub items: Vec<(Key, Record)>,
+    /// The limit has left some out.
+    #[n(1)]
+    pub more: bool,
+    /// All keys of the range, whatever the filters and the limit.
+    #[n(2)]
+    pub count: u64,
+}
+
+impl Query {
+    /// All of these keys as they are, in their order.
+    #[must_use]
+    pub fn of(keys: Keys) -> Self {
+        let (at, limit, created, modified) = (None, None, None, None);
+        Self { keys, at, limit, sort: Sort::Key, descending: false, without_values: false, created, modified }
+    }
+
+    /// Whether the answer is a beginning of the range.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        self.sort == Sort::Key && !self.descending && self.created.is_none() && self.modified.is_none()
+    }
+
+    /// The answer, in one go.
+    #[must_use]
+    pub fn find(&self, view: View<'_>) -> Found {
+        let mut gathering = Gathering::new(self);
+        self.keys.of(view).for_each(|(key, record)| gathering.take(key, record));
+        gathering.finish()
+    }
+
+    fn order(&self, (key, one): &(Key, Record), (other_key, other): &(Key, Record)) -> Ordering {
+        let order = match self.sort {
+            Sort::Key => key.cmp(other_key),
+            Sort::Version => one.version.cmp(&other.version),
+            Sort::Created => one.create_revision.cmp(&other.create_revision),
+            Sort::Modified => one.mod_revision.cmp(&other.mod_revision),
+            Sort::Value => one.value.cmp(&other.value),
+        };
+        if self.descending { order.reverse() } else { order }
+    }
+}
+
+/// An answer in the making, for who goes through the keys a slice at a time. It holds twice the limit at most.
+pub struct Gathering<'a> {
+    query: &'a Query,
+    limit: usize,
+    found: Found,
+}
+
+impl<'a> Gathering<'a> {
+    #[must_use]
+    pub fn new(query: &'a Query) -> Self {
+        let limit = query.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+        Self { query, limit, found: Found::default() }
+    }
+
+    /// The next key of the range.
+    pub fn take(&mut self, key: &Key, record: &Arc<Record>) {
+        self.found.count += 1;
+        if self.limit == 0 {
+            return;
+        }
+        if self.found.items.len() == self.limit && self.query.is_plain() {
+            self.found.more = true;
+            return;
+        }
+        let within = |bounds: Option<(i64, i64)>, revision: Revision| {
+            bounds.is_none_or(|(least, most)| (least..=most).contains(&revision.0.cast_signed()))
+        };
+        if within(self.query.created, record.create_revision)
+            && within(self.query.modified, record.mod_revision)
+        {
+            self.found.items.push((key.clone(), Record::clone(record)));
+            if self.found.items.len() / 2 >= self.limit {
+                self.cut();
+            }
+        }
+    }
+
+    fn cut(&mut self) {
+        if !self.query.is_plain() {
+            self.found.items.sort_by(|one, other| self.query.order(one, other));
+        }
+        self.found.more |= self.found.items.len() > self.limit;
+        self.found.items.truncate(self.limit);
+    }
+
+    #[must_use]
+    pub fn finish(mut self) -> Found {
+        self.cut();
+        if self.query.without_values {
+            self.found.items.iter_mut().for_each(|(_, record)| record.value = [].as_slice().into());
+        }
+        self.found
+    }
+}
+
+pub(super) fn view_at(state: &State, at: Option<Revision>) -> Result<View<'_>, Refusal> {
+    let Some(at) = at else { return Ok(View::of(state)) };
+    let oldest = state.floor.max(state.history.compacted());
+    if at < oldest {
+        return Err(Refusal::Compacted(oldest));
+    }
+    View::at(state, at).map_err(|_| Refusal::FutureRevision(state.revision))
+}

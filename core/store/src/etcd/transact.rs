@@ -1,0 +1,176 @@
+//! A transaction in two passes: all that is decided is decided by the state before it, and then the steps are taken.
+
+use std::sync::Arc;
+
+use super::query::view_at;
+use super::{ANSWER_BYTES, Compare, Found, Keys, Put, Query, Step, Stepped, Target, Transacted, Transaction};
+use crate::ids::{Family, Key};
+use crate::mvcc;
+use crate::record::{Cause, ContentType, Record};
+use crate::reply::Refusal;
+use crate::store::State;
+use crate::txn::{Txn, View};
+
+/// What an item of an answer has beside its key and value, in bytes: at most, unless its content type is a long one.
+const ITEM_BYTES: usize = 64;
+
+/// The steps that are going to be taken.
+struct Way<'a> {
+    succeeded: bool,
+    steps: Vec<Chosen<'a>>,
+}
+
+enum Chosen<'a> {
+    Range(&'a Query),
+    /// Of a past revision: history does not know what the steps before it do.
+    Found(Found),
+    Put(&'a Put),
+    Delete(&'a Keys, bool),
+    Nested(Way<'a>),
+}
+
+pub(super) fn write(txn: &mut Txn<'_>, transaction: &Transaction) -> Result<Transacted, Refusal> {
+    let mut room = Room(ANSWER_BYTES);
+    let way = choose(txn.state, transaction, &mut room)?;
+    take(txn, way, &mut room)
+}
+
+pub(super) fn read(state: &State, transaction: &Transaction) -> Result<Transacted, Refusal> {
+    look(View::of(state), choose(state, transaction, &mut Room(usize::MAX))?)
+}
+
+fn choose<'a>(state: &State, transaction: &'a Transaction, room: &mut Room) -> Result<Way<'a>, Refusal> {
+    let view = View::of(state);
+    transaction.compares.iter().try_for_each(|compare| check(compare.keys.first()))?;
+    let succeeded = transaction.compares.iter().all(|compare| holds(view, compare));
+    let steps = if succeeded { &transaction.then } else { &transaction.otherwise };
+    let chosen = |step: &'a Step| {
+        Ok(match step {
+            Step::Range(query) => {
+                check(query.keys.first())?;
+                match query.at {
+                    None => Chosen::Range(query),
+                    at => Chosen::Found(room.found(query.find(view_at(state, at)?))?),
+                }
+            }
+            Step::Put(put) => {
+                check(&put.key)?;
+                if let Some(id) = put.lease.filter(|id| view.session(*id).is_none()) {
+                    return Err(Refusal::SessionExpired(id));
+                }
+                if (put.value.is_none() || put.keeps_lease) && view.get(&put.key).is_none() {
+                    return Err(Refusal::NoKey(put.key.clone()));
+                }
+                Chosen::Put(put)
+            }
+            Step::Delete(keys, answers) => check(keys.first()).map(|()| Chosen::Delete(keys, *answers))?,
+            Step::Nested(nested) => Chosen::Nested(choose(state, nested, room)?),
+        })
+    };
+    Ok(Way { succeeded, steps: steps.iter().map(chosen).collect::<Result<_, _>>()? })
+}
+
+fn check(key: &Key) -> Result<(), Refusal> {
+    if key.family() == Family::KV && !key.name().is_empty() { Ok(()) } else { Err(Refusal::Malformed) }
+}
+
+fn holds(view: View<'_>, Compare { keys, is, than }: &Compare) -> bool {
+    let of = |record: Option<&Arc<Record>>| {
+        let number = |of: fn(&Record) -> u64| record.map_or(0, |record| of(record).cast_signed());
+        match than {
+            Target::Version(than) => is.holds(&number(|record| record.version), than),
+            Target::Created(than) => is.holds(&number(|record| record.create_revision.0), than),
+            Target::Modified(than) => is.holds(&number(|record| record.mod_revision.0), than),
+            Target::Lease(than) => is.holds(&number(|record| record.session.map_or(0, |id| id.0)), than),
+            Target::Value(than) => record.is_some_and(|record| is.holds(&record.value, than)),
+        }
+    };
+    let mut records = keys.of(view).map(|(_, record)| record);
+    of(records.next()) && records.all(|record| of(Some(record)))
+}
+
+fn look(view: View<'_>, way: Way<'_>) -> Result<Transacted, Refusal> {
+    let step = |chosen| {
+        let stepped = match chosen {
+            Chosen::Range(query) => Stepped::Range(query.find(view)),
+            Chosen::Found(found) => Stepped::Range(found),
+            Chosen::Nested(way) => Stepped::Nested(look(view, way)?),
+            Chosen::Put(_) | Chosen::Delete(..) => return Err(Refusal::Malformed),
+        };
+        Ok((view.revision(), stepped))
+    };
+    Ok(Transacted {
+        succeeded: way.succeeded,
+        steps: way.steps.into_iter().map(step).collect::<Result<_, _>>()?,
+    })
+}
+
+fn take(txn: &mut Txn<'_>, way: Way<'_>, room: &mut Room) -> Result<Transacted, Refusal> {
+    let mut steps = Vec::with_capacity(way.steps.len());
+    for chosen in way.steps {
+        let stepped = match chosen {
+            Chosen::Range(query) => Stepped::Range(room.found(query.find(txn.view()))?),
+            Chosen::Found(found) => Stepped::Range(found),
+            Chosen::Put(asked) => Stepped::Put(put(txn, asked, room)?),
+            Chosen::Delete(keys, answers) => delete(txn, keys, answers, room)?,
+            Chosen::Nested(way) => Stepped::Nested(take(txn, way, room)?),
+        };
+        steps.push((if txn.cost() > 0 { txn.revision() } else { txn.view().revision() }, stepped));
+    }
+    Ok(Transacted { succeeded: way.succeeded, steps })
+}
+
+fn put(txn: &mut Txn<'_>, put: &Put, room: &mut Room) -> Result<Option<(Key, Record)>, Refusal> {
+    let (key, current) = txn.stored(put.key.clone());
+    let (value, content_type) = match (&put.value, &current) {
+        (Some(value), _) if std::str::from_utf8(value).is_ok() => (value.clone(), ContentType::Text),
+        (Some(value), _) => (value.clone(), ContentType::Binary),
+        (None, Some(current)) => (current.value.clone(), current.content_type.clone()),
+        (None, None) => return Err(Refusal::NoKey(key)),
+    };
+    let session =
+        if put.keeps_lease { current.as_ref().and_then(|current| current.session) } else { put.lease };
+    let before = current.as_ref().map_or(0, |current| mvcc::size(&key, current.value.len()));
+    txn.make_room(
+        usize::try_from(mvcc::size(&key, value.len()).saturating_sub(before)).unwrap_or(usize::MAX),
+    )?;
+    let previous =
+        current.filter(|_| put.answers_previous).map(|record| room.item(&key, &record)).transpose()?;
+    txn.put(key, value, content_type, session);
+    Ok(previous)
+}
+
+fn delete(txn: &mut Txn<'_>, keys: &Keys, answers: bool, room: &mut Room) -> Result<Stepped, Refusal> {
+    let (mut gone, mut previous) = (Vec::new(), Vec::new());
+    for (key, record) in keys.of(txn.view()) {
+        gone.push(key.clone());
+        if answers {
+            previous.push(room.item(key, record)?);
+        }
+    }
+    for key in &gone {
+        txn.delete(key, Cause::Command);
+    }
+    Ok(Stepped::Delete(gone.len() as u64, previous))
+}
+
+/// Bytes that the answer may still have.
+struct Room(usize);
+
+impl Room {
+    fn take(&mut self, key: &Key, record: &Record) -> Result<(), Refusal> {
+        let named = if let ContentType::Other(name) = &record.content_type { name.len() } else { 0 };
+        let left = self.0.checked_sub(key.as_bytes().len() + record.value.len() + named + ITEM_BYTES);
+        self.0 = left.ok_or(Refusal::LongAnswer(ANSWER_BYTES as u64))?;
+        Ok(())
+    }
+
+    fn item(&mut self, key: &Key, record: &Record) -> Result<(Key, Record), Refusal> {
+        self.take(key, record).map(|()| (key.clone(), record.clone()))
+    }
+
+    fn found(&mut self, found: Found) -> Result<Found, Refusal> {
+        found.items.iter().try_for_each(|(key, record)| self.take(key, record))?;
+        Ok(found)
+    }
+}

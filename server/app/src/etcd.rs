@@ -1,0 +1,92 @@
+//! ② What etcd's programs call, by etcd's rules. Keys, revisions and sessions are those of everybody else (ADR 0029).
+//!
+//! A member of etcd answers a write when it has applied it, and its clients count on that when they then watch, or read
+//! without a round. A node here may answer sooner. So it remembers the newest revision that it has told, and such a call
+//! waits for that one.
+
+pub mod kv;
+pub mod lease;
+pub mod line;
+pub mod watch;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use coracle_store::etcd::{Ask, FIRST};
+use coracle_store::{Action, Level, Outcome, Revision, Selection};
+
+use crate::read::Freshness;
+use crate::write::Done;
+use crate::{App, Bound, Caller, Fault};
+
+/// The version of etcd whose answers these are. Clients choose their ways by it.
+pub const VERSION: &str = "3.7.0";
+
+/// Watches of one node, on however few streams.
+const WATCHES: usize = 1_000_000;
+
+/// What a node keeps for the clients of etcd.
+pub struct Clients {
+    /// The newest revision that a write through this node has come to.
+    told: AtomicU64,
+    pub watches: Bound,
+}
+
+impl Default for Clients {
+    fn default() -> Self {
+        Self { told: AtomicU64::new(0), watches: Bound::new(WATCHES) }
+    }
+}
+
+/// Who answers.
+#[derive(Debug, Clone, Copy)]
+pub struct Speaker {
+    pub cluster: u64,
+    pub member: u64,
+    pub term: u64,
+}
+
+#[must_use]
+pub fn speaker(app: &App) -> Speaker {
+    let (cluster, term) = app.node.cluster_and_term();
+    Speaker { cluster: u64::try_from(cluster >> 64).unwrap_or_default().max(1), member: app.id(), term }
+}
+
+/// The newest revision that this node has or has told.
+#[must_use]
+pub fn revision(app: &App) -> Revision {
+    app.node.announced().max(Revision(app.etcd.told.load(Ordering::Acquire))).max(FIRST)
+}
+
+/// Make sure that all members know etcd's rules, and that the revision is not 0, which to its clients is none.
+///
+/// # Errors
+/// A member is of an older version, or nobody could be asked in time.
+pub async fn ready(app: &App, caller: &Caller) -> Result<(), Fault> {
+    if app.etcd.told.load(Ordering::Acquire) == 0 { Box::pin(begin(app, caller)).await } else { Ok(()) }
+}
+
+async fn begin(app: &App, caller: &Caller) -> Result<(), Fault> {
+    app.needs(Level::FIVE, caller.deadline).await?;
+    if app.revision() < FIRST {
+        Done::of(app.propose(caller.unconditional(), Action::Etcd(Ask::Leap(FIRST))).await?)?;
+    }
+    app.etcd.told.fetch_max(FIRST.0, Ordering::AcqRel);
+    Ok(())
+}
+
+async fn ask(app: &App, caller: Caller, ask: Ask) -> Result<Done<Outcome>, Fault> {
+    ready(app, &caller).await?;
+    let reply = app.propose(caller, Action::Etcd(ask)).await?;
+    app.etcd.told.fetch_max(reply.revision.0, Ordering::AcqRel);
+    Done::of(reply)
+}
+
+/// Bring this node to where a caller may look: behind all that was acknowledged anywhere, or only here if `is_local`.
+///
+/// # Errors
+/// It does not get there in time.
+pub async fn settle(app: &App, caller: &Caller, what: &Selection, is_local: bool) -> Result<(), Fault> {
+    ready(app, caller).await?;
+    let min_revision = is_local.then(|| Revision(app.etcd.told.load(Ordering::Acquire)));
+    app.settle(caller, what, Freshness { stale: is_local, max_stale: None, min_revision }).await
+}

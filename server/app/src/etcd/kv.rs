@@ -1,0 +1,142 @@
+//! ② Keys as etcd reads and writes them, and how far back.
+
+use std::sync::Arc;
+
+use coracle_store::etcd::{Ask, Found, Gathering, Keys, Query, Step, Transacted, Transaction};
+use coracle_store::{Family, Key, Outcome, Record, Revision, Selection, Store};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{ask, settle};
+use crate::refusal::refused;
+use crate::write::Done;
+use crate::{App, Caller, Fault};
+
+/// Keys looked at under one hold of the state's lock.
+const SLICE: usize = 2_000;
+
+/// Read a range. Answers the newest revision, whichever is read.
+///
+/// # Errors
+/// The revision is compacted or not there yet, or nobody could be asked in time.
+pub async fn range(
+    app: &App,
+    caller: &Caller,
+    query: &Query,
+    is_local: bool,
+) -> Result<(Found, Revision), Fault> {
+    settle(app, caller, &query.keys.selection(), is_local).await?;
+    find(app, query).await
+}
+
+/// The same by what this node has.
+pub(super) async fn find(app: &App, query: &Query) -> Result<(Found, Revision), Fault> {
+    loop {
+        let mut gathering = Gathering::new(query);
+        match scan(app, &query.keys, query.at, |key, record| gathering.take(key, record)).await {
+            Ok(newest) => return Ok((gathering.finish(), newest)),
+            // What was the present at the first slice is compacted: whoever names no revision is owed an answer.
+            Err(_) if query.at.is_none() => {}
+            Err(fault) => return Err(fault),
+        }
+    }
+}
+
+/// Go through keys as they are or were, all of one revision. Answers the newest one at the beginning.
+///
+/// # Errors
+/// The revision is compacted or not there yet.
+pub async fn scan(
+    app: &App,
+    keys: &Keys,
+    at: Option<Revision>,
+    mut take: impl FnMut(&Key, &Arc<Record>),
+) -> Result<Revision, Fault> {
+    let mut slice = |store: &Store, keys: &Keys, at| {
+        let view = store.etcd_view(at).map_err(|refusal| refused(&refusal, store.revision()))?;
+        let mut all = keys.of(view);
+        all.by_ref().take(SLICE).for_each(|(key, record)| take(key, record));
+        let rest = match (all.next(), keys) {
+            (Some((next, _)), Keys::Range(_, end)) => Some(Keys::Range(next.clone(), end.clone())),
+            _ => None,
+        };
+        Ok::<_, Fault>((store.revision(), rest))
+    };
+    let (newest, mut rest) = app.node.read(|store| slice(store, keys, at))?;
+    while let Some(keys) = rest {
+        tokio::task::yield_now().await;
+        (_, rest) = app.node.read(|store| slice(store, &keys, at.or(Some(newest))))?;
+    }
+    Ok(newest)
+}
+
+/// Do a transaction. One without writes is a read, and no entry.
+///
+/// # Errors
+/// A step is refused: then none has happened. And what can go wrong with any change.
+pub async fn transact(
+    app: &App,
+    caller: Caller,
+    transaction: Transaction,
+    is_local: bool,
+) -> Result<(Transacted, Revision), Fault> {
+    if !transaction.has(&|step| !matches!(step, Step::Range(_))) {
+        settle(app, &caller, &Selection::Prefix(vec![Family::KV.0]), is_local).await?;
+        let (read, revision) = app.node.read(|store| (store.etcd_read(&transaction), store.revision()));
+        return Ok((read.map_err(|refusal| refused(&refusal, revision))?, revision));
+    }
+    match ask(app, caller, Ask::Transact(transaction)).await? {
+        Done { outcome: Outcome::Etcd(done), revision, .. } => Ok((done, revision)),
+        other => Err(Fault::odd(&other)),
+    }
+}
+
+/// Let go of all before a revision. Answers the newest one.
+///
+/// # Errors
+/// It is compacted or not there yet, and what can go wrong with any change.
+pub async fn compact(app: &App, caller: Caller, floor: Revision) -> Result<Revision, Fault> {
+    let deadline = caller.deadline;
+    let revision = ask(app, caller, Ask::Compact(floor)).await?.revision;
+    // It has no revision to wait for.
+    app.barrier(deadline).await.map_err(Fault::after_entry)?;
+    Ok(revision)
+}
+
+/// Raise the revision to at least this one. Answers what it is.
+///
+/// # Errors
+/// It is too far, and what can go wrong with any change.
+pub async fn leap(app: &App, caller: Caller, to: Revision) -> Result<Revision, Fault> {
+    Ok(ask(app, caller, Ask::Leap(to)).await?.revision)
+}
+
+/// The keys at a revision as one number, the same on all nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Hashed {
+    pub hash: u64,
+    pub at: Revision,
+    /// What a client has compacted to, or 0.
+    pub floor: Revision,
+    pub newest: Revision,
+}
+
+/// Hash the keys as this node has them.
+///
+/// # Errors
+/// The revision is compacted or not there yet.
+pub async fn hash(app: &App, caller: &Caller, at: Option<Revision>) -> Result<Hashed, Fault> {
+    let all = Keys::Range(Key::new(Family::KV, &[]), None);
+    settle(app, caller, &all.selection(), true).await?;
+    let mut hasher = Box::new(Xxh3::new());
+    let newest = scan(app, &all, at, |key, record| {
+        let Record { value, create_revision, mod_revision, version, session, .. } = &**record;
+        let (lengths, lease) = ([key.name().len() as u64, value.len() as u64], session.map_or(0, |id| id.0));
+        for number in lengths.into_iter().chain([create_revision.0, mod_revision.0, *version, lease]) {
+            hasher.update(&number.to_le_bytes());
+        }
+        hasher.update(key.name());
+        hasher.update(value);
+    });
+    let newest = newest.await?;
+    Ok(Hashed { hash: hasher.digest(), at: at.unwrap_or(newest), floor: app.node.read(Store::floor), newest })
+}

@@ -1,0 +1,218 @@
+//! ② Locks and elections of etcd: the line is the keys under `NAME/`, by their age, and the oldest has its turn.
+//!
+//! These are the keys that etcd's libraries write when they lock by themselves, so both kinds exclude each other. Who
+//! waits here is woken by the delete of the key before its own: a hand-over is that one entry.
+
+use coracle_api::Code;
+use coracle_raft::world;
+use coracle_store::command::Comparison;
+use coracle_store::etcd::{Compare, Keys, Put, Query, Sort, Step, Stepped, Target, Transaction};
+use coracle_store::{Family, Key, Millis, Record, Revision, SessionId, Value};
+
+use super::watch::{Told, Wanted, Watches};
+use super::{kv, lease, settle};
+use crate::rest::{Leave, Woken};
+use crate::withdrawal::{Undo, Withdrawal};
+use crate::{App, Caller, Fault};
+
+/// Of the lease of who names none.
+const TTL: Millis = Millis(60_000);
+
+/// A place in a line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Place {
+    pub key: Key,
+    pub created: Revision,
+    pub lease: Option<SessionId>,
+}
+
+fn line(name: &[u8]) -> Keys {
+    Keys::Range(Key::new(Family::KV, name).within(&[b"/"]), Some(Key::new(Family::KV, name).within(&[b"0"])))
+}
+
+fn oldest(name: &[u8]) -> Query {
+    Query { limit: Some(1), sort: Sort::Created, ..Query::of(line(name)) }
+}
+
+fn put(key: &Key, value: Value, lease: Option<SessionId>) -> Step {
+    Step::Put(Put {
+        key: key.clone(),
+        value: Some(value),
+        lease,
+        keeps_lease: false,
+        answers_previous: false,
+    })
+}
+
+/// A transaction of one step, if a number of a key is so.
+fn only_if(key: &Key, than: Target, step: Step) -> Transaction {
+    let compares = vec![Compare { keys: Keys::One(key.clone()), is: Comparison::Equal, than }];
+    Transaction { compares, ..Transaction::of(step) }
+}
+
+/// Get into a line, and wait for the turn. Who stops waiting leaves it. Answers the revision that shows the turn.
+///
+/// # Errors
+/// The lease has ended; `claim_ended` if the place was lost meanwhile; or the node stops.
+pub async fn wait(
+    app: &App,
+    caller: Caller,
+    name: &[u8],
+    lease: Option<SessionId>,
+    value: Value,
+) -> Result<(Place, Revision), Fault> {
+    let _waiting = app.park()?;
+    let lease = match lease {
+        Some(lease) => lease,
+        None => lease::grant(app, caller.clone(), None, TTL).await?.0,
+    };
+    // As Go prints it.
+    let sign = if lease.0.cast_signed() < 0 { "-" } else { "" };
+    let own = format!("/{sign}{:x}", lease.0.cast_signed().unsigned_abs());
+    let key = Key::new(Family::KV, name).within(&[own.as_bytes()]);
+    // A task of its own: only its answer says what to take back, also if nobody waits for it any more.
+    let entered = world::spawn(enter(app.clone(), caller, key, value, lease)).await;
+    let (place, entered, mut withdrawal) = entered.map_err(|error| Fault::odd(&error))??;
+    app.catch_up(entered).await.map_err(Fault::after_entry)?;
+    let revision = turn(app, name, &place).await?;
+    withdrawal.settle();
+    Ok((place, revision))
+}
+
+/// The key is written also if it is there. So a retry makes it its own, and the first request takes nothing back.
+async fn enter(
+    app: App,
+    caller: Caller,
+    key: Key,
+    value: Value,
+    lease: SessionId,
+) -> Result<(Place, Revision, Withdrawal), Fault> {
+    let keys = Keys::One(key.clone());
+    let then = vec![put(&key, value, Some(lease)), Step::Range(Query::of(keys.clone()))];
+    let (done, revision) =
+        kv::transact(&app, caller.clone(), Transaction { then, ..Transaction::default() }, false).await?;
+    let Some((_, Stepped::Range(found))) = done.steps.last() else { return Err(Fault::odd(&done)) };
+    let created = found.items.first().map_or(revision, |(_, record)| record.create_revision);
+    let undo = only_if(&key, Target::Modified(revision.0.cast_signed()), Step::Delete(keys, false));
+    let withdrawal = Withdrawal::new(&app, caller.unconditional(), Some(Undo::Etcd(undo)));
+    Ok((Place { key, created, lease: Some(lease) }, revision, withdrawal))
+}
+
+async fn turn(app: &App, name: &[u8], place: &Place) -> Result<Revision, Fault> {
+    let created = Some((0, place.created.0.cast_signed()));
+    let last_two = Query { limit: Some(2), descending: true, created, ..oldest(name) };
+    let mut own = app.node.watch(Keys::One(place.key.clone()).selection());
+    loop {
+        let (found, revision) = kv::find(app, &last_two).await?;
+        let is_own =
+            |(key, record): &(Key, Record)| *key == place.key && record.create_revision == place.created;
+        if !found.items.iter().any(is_own) {
+            return Err(Fault::new(Code::ClaimEnded, "the key in the line is gone, or its lease has ended"));
+        }
+        let Some((before, record)) = found.items.iter().find(|item| !is_own(item)) else {
+            return Ok(revision);
+        };
+        let mut watch = app.node.watch(Keys::One(before.clone()).selection());
+        let is_there = |key, created| {
+            app.node.read(|store| store.get(key).is_some_and(|it| it.create_revision == created))
+        };
+        while is_there(before, record.create_revision) && is_there(&place.key, place.created) {
+            let changed = async {
+                tokio::select! { biased; _ = watch.changed() => (), _ = own.changed() => () }
+            };
+            // A node that is cut off learns of the turn when it is back.
+            if let Woken::Leave(Leave::Draining) = app.rest(changed, None).await {
+                return Err(Leave::Draining.into());
+            }
+        }
+    }
+}
+
+/// Give a place another value, or give it up. Answers whether it was still there.
+///
+/// # Errors
+/// Its lease has ended, and what can go wrong with any change.
+pub async fn change(
+    app: &App,
+    caller: Caller,
+    place: &Place,
+    value: Option<Value>,
+) -> Result<(bool, Revision), Fault> {
+    let Place { key, created, lease } = place;
+    let step =
+        value.map_or_else(|| Step::Delete(Keys::One(key.clone()), false), |value| put(key, value, *lease));
+    let transaction = only_if(key, Target::Created(created.0.cast_signed()), step);
+    kv::transact(app, caller, transaction, false).await.map(|(done, revision)| (done.succeeded, revision))
+}
+
+/// Who has the turn.
+///
+/// # Errors
+/// Nobody could be asked in time.
+pub async fn first(
+    app: &App,
+    caller: &Caller,
+    name: &[u8],
+) -> Result<(Option<(Key, Record)>, Revision), Fault> {
+    let (mut found, revision) = kv::range(app, caller, &oldest(name), false).await?;
+    Ok((found.items.pop(), revision))
+}
+
+/// Each that has the turn, with each of its values.
+pub struct Observer {
+    app: App,
+    oldest: Query,
+    watches: Watches,
+    /// As it was told last.
+    first: Option<(Key, Record)>,
+    /// Revisions to look at, the newest first; `None` is now.
+    looks: Vec<Option<Revision>>,
+}
+
+impl Observer {
+    /// # Errors
+    /// Nobody could be asked in time, or the node has no place for another stream.
+    pub async fn open(app: &App, caller: &Caller, name: &[u8]) -> Result<Self, Fault> {
+        let (oldest, mut watches) = (oldest(name), Watches::open(app, None)?);
+        settle(app, caller, &oldest.keys.selection(), false).await?;
+        let looks = vec![Some(watches.add(caller, 0, Wanted::all_of(&oldest.keys)).await?)];
+        Ok(Self { app: app.clone(), oldest, watches, first: None, looks })
+    }
+
+    /// The next one, and the revision that shows it.
+    ///
+    /// # Errors
+    /// The node stops.
+    pub async fn next(&mut self, caller: &Caller) -> Result<((Key, Record), Revision), Fault> {
+        loop {
+            while let Some(at) = self.looks.pop() {
+                let Ok((mut found, newest)) = kv::find(&self.app, &Query { at, ..self.oldest.clone() }).await
+                else {
+                    self.looks.insert(0, None);
+                    continue;
+                };
+                let first = found.items.pop();
+                let is_newer = |(_, new): &(Key, Record)| {
+                    let age = |record: &Record| (record.create_revision, record.mod_revision);
+                    self.first.as_ref().is_none_or(|(_, told)| age(told) < age(new))
+                };
+                if let Some(first) = first.filter(is_newer) {
+                    self.first = Some(first.clone());
+                    return Ok((first, at.unwrap_or(newest)));
+                }
+            }
+            match self.watches.next().await? {
+                Told::Events { events, .. } => {
+                    self.looks = events.iter().rev().map(|(revision, _)| Some(*revision)).collect();
+                    self.looks.dedup();
+                }
+                Told::Compacted { .. } => {
+                    let caller = caller.clone().until(self.app.deadline());
+                    self.looks =
+                        vec![Some(self.watches.add(&caller, 0, Wanted::all_of(&self.oldest.keys)).await?)];
+                }
+                Told::Progress { .. } => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! ② Many watches on one stream. Each is a position in the history; the stream looks at those that were woken.
+//!
+//! Progress is told in a round: a revision is fixed that is at least all that was told, each watch is brought up to it and
+//! no further, and then it is told. So it never comes before the events that it covers, nor behind newer ones.
+
+mod watcher;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Poll, Wake, Waker};
+use std::time::Duration;
+
+use coracle_store::etcd::Keys;
+use coracle_store::{Event, Revision, Selection};
+use futures::task::AtomicWaker;
+use tokio::time::Instant;
+
+use super::settle;
+use crate::rest::{Leave, Woken};
+use crate::{Admitted, App, Caller, Fault};
+use watcher::{Looked, Watcher};
+
+/// What one watch asks for.
+#[derive(Debug, Clone)]
+pub struct Wanted {
+    pub selection: Selection,
+    /// The first revision to tell; `None` is the next one.
+    pub from: Option<Revision>,
+    pub puts: bool,
+    pub deletes: bool,
+    /// To be told its progress while nothing happens.
+    pub progress: bool,
+    /// So many bytes of changes are told together. A larger one is told alone.
+    pub together: usize,
+}
+
+impl Wanted {
+    /// All that happens to these keys from now on.
+    #[must_use]
+    pub fn all_of(keys: &Keys) -> Self {
+        Self {
+            selection: keys.selection(),
+            from: None,
+            puts: true,
+            deletes: true,
+            progress: false,
+            together: 1 << 20,
+        }
+    }
+}
+
+/// One thing told by the stream.
+#[derive(Debug)]
+pub enum Told {
+    /// Whole revisions, in order; there was no other event for this watch up to `revision`.
+    Events { id: i64, events: Vec<(Revision, Event)>, revision: Revision },
+    /// The watch has ended: what it would tell next is gone. One can begin at `oldest`.
+    Compacted { id: i64, oldest: Revision },
+    /// One watch, or else each, has been told all up to here.
+    Progress { id: Option<i64>, revision: Revision },
+}
+
+/// See the module.
+pub struct Watches {
+    app: App,
+    watchers: BTreeMap<i64, Watcher>,
+    woken: Arc<Bell>,
+    /// To be looked at, in turn.
+    due: VecDeque<i64>,
+    round: Option<Round>,
+    /// The progress of all is asked for, and its round has not begun.
+    is_asked: bool,
+    /// How often those are told their progress who want it, and when next.
+    beat: Option<(Duration, Instant)>,
+    leaves_when_cut_off: bool,
+    _place: Admitted,
+}
+
+struct Round {
+    revision: Revision,
+    left: Vec<i64>,
+    is_for_all: bool,
+}
+
+/// The watches that were woken, and the task of their stream.
+#[derive(Default)]
+struct Bell {
+    ids: Mutex<Vec<i64>>,
+    task: AtomicWaker,
+}
+
+struct Ring(Arc<Bell>, i64);
+
+impl Wake for Ring {
+    fn wake(self: Arc<Self>) {
+        self.0.ids.lock().unwrap_or_else(PoisonError::into_inner).push(self.1);
+        self.0.task.wake();
+    }
+}
+
+impl Watches {
+    /// # Errors
+    /// The node has no place for another stream.
+    pub fn open(app: &App, beat: Option<Duration>) -> Result<Self, Fault> {
+        Ok(Self {
+            app: app.clone(),
+            watchers: BTreeMap::new(),
+            woken: Arc::default(),
+            due: VecDeque::new(),
+            round: None,
+            is_asked: false,
+            beat: beat.map(|beat| (beat, Instant::now() + beat)),
+            leaves_when_cut_off: false,
+            _place: app.open_stream()?,
+        })
+    }
+
+    /// The stream ends when this node is cut off from its cluster. Otherwise it waits for it to be back.
+    #[must_use]
+    pub fn with_leader(self, leaves_when_cut_off: bool) -> Self {
+        Self { leaves_when_cut_off, ..self }
+    }
+
+    #[must_use]
+    pub fn has(&self, id: i64) -> bool {
+        self.watchers.contains_key(&id)
+    }
+
+    /// Begin a watch. Answers the revision of this node.
+    ///
+    /// # Errors
+    /// The node has no place for another watch, or is behind what it has told.
+    pub async fn add(&mut self, caller: &Caller, id: i64, wanted: Wanted) -> Result<Revision, Fault> {
+        settle(&self.app, caller, &wanted.selection, true).await?;
+        let waker = Waker::from(Arc::new(Ring(self.woken.clone(), id)));
+        let (watcher, revision) = Watcher::new(&self.app, wanted, waker)?;
+        self.watchers.insert(id, watcher);
+        self.due.push_back(id);
+        // Clients take the progress of all for this one's, too.
+        self.is_asked |= self.round.take().is_some_and(|round| round.is_for_all);
+        Ok(revision)
+    }
+
+    /// End a watch; false if there is none.
+    pub fn remove(&mut self, id: i64) -> bool {
+        self.watchers.remove(&id).is_some()
+    }
+
+    /// Tell the progress of all, unless there is none or one begins in the future.
+    pub fn ask_progress(&mut self) {
+        self.is_asked = true;
+    }
+
+    /// What is to be told next. Whoever stops waiting for it misses nothing.
+    ///
+    /// # Errors
+    /// It is no use to stay at this node.
+    pub async fn next(&mut self) -> Result<Told, Fault> {
+        loop {
+            tokio::task::consume_budget().await;
+            if self.app.is_draining() {
+                return Err(Leave::Draining.into());
+            }
+            if self.round.is_none()
+                && (self.is_asked || self.beat.is_some_and(|(_, at)| at <= Instant::now()))
+            {
+                self.begin_round().await?;
+            }
+            self.due.extend(self.woken.ids.lock().unwrap_or_else(PoisonError::into_inner).drain(..));
+            let told = if self.round.is_some() {
+                self.go_round()
+            } else if let Some(id) = self.due.pop_front() {
+                self.look(id, None).0
+            } else {
+                self.rest().await.map(|()| None)?
+            };
+            if let Some(told) = told {
+                return Ok(told);
+            }
+        }
+    }
+
+    async fn rest(&self) -> Result<(), Fault> {
+        let rung = poll_fn(|context| {
+            self.woken.task.register(context.waker());
+            let is_quiet = self.woken.ids.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+            if is_quiet { Poll::Pending } else { Poll::Ready(()) }
+        });
+        match self.app.rest(rung, self.beat.map(|(_, at)| at)).await {
+            Woken::Leave(Leave::CutOff) if !self.leaves_when_cut_off => Ok(()),
+            Woken::Leave(why) => Err(why.into()),
+            Woken::Changed(()) | Woken::Time => Ok(()),
+        }
+    }
+
+    async fn begin_round(&mut self) -> Result<(), Fault> {
+        let revision = self.app.revision().max(super::revision(&self.app));
+        if !self.watchers.is_empty() {
+            self.app.catch_up(revision).await?;
+        }
+        let is_for_all = std::mem::take(&mut self.is_asked);
+        let left = if is_for_all {
+            let have_begun = self.watchers.values().all(|watcher| watcher.has_begun(revision));
+            self.watchers.keys().copied().filter(|_| have_begun).collect()
+        } else {
+            self.beat = self.beat.map(|(beat, _)| (beat, Instant::now() + beat));
+            let quiet =
+                self.watchers.iter_mut().filter_map(|(id, it)| it.wants_progress(revision).then_some(*id));
+            quiet.collect()
+        };
+        self.round = Some(Round { revision, left, is_for_all }).filter(|round| !round.left.is_empty());
+        Ok(())
+    }
+
+    fn go_round(&mut self) -> Option<Told> {
+        let mut round = self.round.take()?;
+        let Round { revision, is_for_all, .. } = round;
+        let Some(&id) = round.left.last() else {
+            return (is_for_all && !self.watchers.is_empty())
+                .then_some(Told::Progress { id: None, revision });
+        };
+        let (mut told, is_there) = self.look(id, Some(revision));
+        if is_there && told.is_none() {
+            round.left.pop();
+            told = (!is_for_all && self.has(id)).then_some(Told::Progress { id: Some(id), revision });
+        }
+        self.round = Some(round);
+        told
+    }
+
+    /// One look for one watch, up to a revision; and whether nothing is left for it up to there.
+    fn look(&mut self, id: i64, upto: Option<Revision>) -> (Option<Told>, bool) {
+        let Some(watcher) = self.watchers.get_mut(&id) else { return (None, true) };
+        match watcher.look(&self.app, upto) {
+            Looked::Quiet => (None, true),
+            Looked::Found(events, revision) => {
+                self.due.push_back(id);
+                let is_there = upto.is_some_and(|upto| revision >= upto);
+                ((!events.is_empty()).then_some(Told::Events { id, events, revision }), is_there)
+            }
+            Looked::Gone(oldest) => {
+                self.watchers.remove(&id);
+                (Some(Told::Compacted { id, oldest }), true)
+            }
+        }
+    }
+}

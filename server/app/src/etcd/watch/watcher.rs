@@ -1,0 +1,115 @@
+//! One watch: how far it has been told, and its next look at the history.
+//!
+//! Once it has been at the end it is live: the node then says which revision is the first that concerns it, and it passes
+//! all before that unread. So a quiet watch costs nothing, and no compaction ends it.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use coracle_raft::node::Watch;
+use coracle_store::{Change, Event, Revision, Store};
+
+use super::Wanted;
+use crate::{Admitted, App, Fault};
+
+/// Changes and events looked at under one hold of the state's lock.
+const SCAN: usize = 2_048;
+
+pub struct Watcher {
+    wanted: Wanted,
+    watch: Watch,
+    waker: Waker,
+    /// All up to here is told, or does not concern it.
+    after: Revision,
+    is_live: bool,
+    /// It was begun before the floor.
+    is_too_old: bool,
+    /// Since the last beat.
+    was_told: bool,
+    _place: Admitted,
+}
+
+pub enum Looked {
+    /// There is nothing, and it is woken when there is.
+    Quiet,
+    /// All events up to a revision, which may be none. It has to look again.
+    Found(Vec<(Revision, Event)>, Revision),
+    /// The oldest revision at which a watch can begin.
+    Gone(Revision),
+}
+
+impl Watcher {
+    /// Also answers the revision of the node.
+    pub fn new(app: &App, wanted: Wanted, waker: Waker) -> Result<(Self, Revision), Fault> {
+        let (place, watch) = (app.open_etcd_watch()?, app.node.watch(wanted.selection.clone()));
+        let (newest, floor) = app.node.read(|store| (store.revision(), store.floor()));
+        let after = wanted.from.map_or(newest, |from| Revision(from.0.saturating_sub(1)));
+        let is_too_old = after.next() < floor;
+        Ok((
+            Self { wanted, watch, waker, after, is_live: false, is_too_old, was_told: false, _place: place },
+            newest,
+        ))
+    }
+
+    /// Whether a revision is one that it has asked for, or a later one.
+    pub fn has_begun(&self, at: Revision) -> bool {
+        self.wanted.from.is_none_or(|from| from <= at)
+    }
+
+    /// At a beat: whether it is to be told that nothing has happened since the last.
+    pub fn wants_progress(&mut self, at: Revision) -> bool {
+        !std::mem::take(&mut self.was_told) && self.wanted.progress && self.has_begun(at)
+    }
+
+    pub fn look(&mut self, app: &App, upto: Option<Revision>) -> Looked {
+        if self.is_live {
+            let announced = app.node.announced();
+            let Poll::Ready(first) = self.watch.poll_changed(&mut Context::from_waker(&self.waker)) else {
+                self.after = self.after.max(announced);
+                return Looked::Quiet;
+            };
+            if self.watch.unsure_up_to() <= self.after {
+                self.after = self.after.max(Revision(first.0 - 1));
+            }
+        }
+        let changes = match app.node.read(|store| self.changes(store, upto)) {
+            Ok(changes) => changes,
+            Err(oldest) => return Looked::Gone(oldest),
+        };
+        let of = |change: &'_ Arc<Change>| {
+            let events = change.events.iter().filter(|event| self.wants(event));
+            events.map(|event| (change.revision, event.clone())).collect::<Vec<_>>()
+        };
+        let events: Vec<_> = changes.iter().flat_map(of).collect();
+        self.was_told |= !events.is_empty();
+        Looked::Found(events, self.after)
+    }
+
+    fn wants(&self, event: &Event) -> bool {
+        let Wanted { selection, puts, deletes, .. } = &self.wanted;
+        selection.contains(&event.key) && if event.record.is_some() { *puts } else { *deletes }
+    }
+
+    /// The next changes that concern it; it is behind them then.
+    fn changes(&mut self, store: &Store, upto: Option<Revision>) -> Result<Vec<Arc<Change>>, Revision> {
+        let all = store.changes_after(self.after).ok().filter(|_| !self.is_too_old);
+        let all = all.ok_or_else(|| store.floor().max(store.compact_revision().next()))?;
+        let (mut changes, mut seen, mut bytes) = (Vec::new(), 0, 0);
+        for change in all.take_while(|change| upto.is_none_or(|upto| change.revision <= upto)) {
+            if change.events.iter().any(|event| self.wants(event)) {
+                bytes += change.bytes();
+                if bytes > self.wanted.together && !changes.is_empty() {
+                    break;
+                }
+                changes.push(change.clone());
+            }
+            self.after = change.revision;
+            seen += change.events.len().max(1);
+            if seen >= SCAN {
+                break;
+            }
+        }
+        self.is_live = self.after >= store.revision();
+        Ok(changes)
+    }
+}

@@ -1,0 +1,115 @@
+//! ① One call of a method, whichever door it has come by.
+
+use bytes::Bytes;
+use coracle_api::Code;
+use coracle_app::{Admitted, App, Caller, Fault, etcd};
+use coracle_store::{Principal, Revision};
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::errors;
+use crate::methods::Method;
+use crate::wire::{Header, Message};
+
+/// Of a request that writes, as at etcd.
+pub const WRITE_BYTES: usize = 1536 * 1024;
+/// Of any request.
+pub const MESSAGE_BYTES: usize = 2 * 1024 * 1024;
+
+pub type Answer<T> = Result<T, Status>;
+
+/// How messages are written.
+#[derive(Debug, Clone, Copy)]
+pub enum Dialect {
+    Protobuf,
+    Json,
+}
+
+impl Dialect {
+    pub fn read<M: Message>(self, bytes: Bytes) -> Answer<M> {
+        match self {
+            Self::Protobuf => M::decode(bytes).map_err(|error| Status::internal(error.to_string())),
+            Self::Json if bytes.trim_ascii().is_empty() => Ok(M::default()),
+            Self::Json => {
+                let value = serde_json::from_slice(&bytes).map_err(|error| error.to_string());
+                value.and_then(|value| M::read(&value, &[])).map_err(Status::invalid_argument)
+            }
+        }
+    }
+
+    pub fn write<M: Message>(self, message: &M) -> Vec<u8> {
+        match self {
+            Self::Protobuf => message.encode_to_vec(),
+            Self::Json => {
+                let mut out = Vec::with_capacity(256);
+                message.write(&mut out, &[]);
+                out
+            }
+        }
+    }
+}
+
+/// See the module.
+pub struct Call {
+    pub app: App,
+    pub dialect: Dialect,
+    /// The client would rather be told that there is no leader than wait for one.
+    pub needs_leader: bool,
+    principal: Principal,
+    place: Option<Admitted>,
+}
+
+impl Call {
+    pub fn admit(
+        app: App,
+        principal: Principal,
+        method: &Method,
+        dialect: Dialect,
+        needs_leader: bool,
+    ) -> Answer<Self> {
+        if needs_leader && app.leader().is_none() {
+            return Err(errors::no_leader());
+        }
+        let overloaded = || errors::status(&Fault::new(Code::Overloaded, ""));
+        let place = Some(app.admit(|| method.is_always_taken()).ok_or_else(overloaded)?);
+        Ok(Self { app, dialect, needs_leader, principal, place })
+    }
+
+    /// What waits or streams has a place of another kind.
+    pub fn leave_place(&mut self) {
+        self.place = None;
+    }
+
+    /// Who asks, owed an answer from now on.
+    pub fn caller(&self) -> Caller {
+        let now = Instant::now();
+        Caller::new(self.principal.clone(), now, now + self.app.config.request_timeout.as_duration())
+    }
+
+    #[expect(clippy::unnecessary_wraps, reason = "so it stands in every answer")]
+    pub fn header(&self, revision: Revision) -> Option<Header> {
+        let etcd::Speaker { cluster, member, term } = etcd::speaker(&self.app);
+        Some(Header {
+            cluster_id: cluster,
+            member_id: member,
+            revision: revision.0.cast_signed(),
+            raft_term: term,
+        })
+    }
+
+    /// Of an answer that is of no revision.
+    pub fn header_now(&self) -> Option<Header> {
+        self.header(etcd::revision(&self.app))
+    }
+}
+
+/// The result of a call of the node, in etcd's words.
+pub trait Said<T> {
+    fn said(self) -> Answer<T>;
+}
+
+impl<T> Said<T> for Result<T, Fault> {
+    fn said(self) -> Answer<T> {
+        self.map_err(|fault| errors::status(&fault))
+    }
+}

@@ -1,0 +1,89 @@
+//! ① ⑦ The service Cluster, and the change of the leader.
+
+use coracle_api::Code;
+use coracle_app::{etcd, member};
+use coracle_raft::node::MemberStatus;
+use coracle_raft::types;
+use coracle_store::Selection;
+use tonic::Code::FailedPrecondition;
+
+use crate::call::{Answer, Call, Said};
+use crate::errors;
+use crate::wire::cluster::{
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberRequest, Members, MoveLeaderRequest,
+};
+use crate::wire::{Bare, Header, Nothing};
+
+/// One that was announced by its address and has not come yet has no name.
+fn shown(call: &Call, MemberStatus { id, member, voter, .. }: MemberStatus) -> Member {
+    let scheme = if call.app.config.peer_tls_cert.is_some() { "https" } else { "http" };
+    Member {
+        id,
+        peer_urls: vec![format!("{scheme}://{}", member.peer)],
+        name: if member.name == member.peer { String::new() } else { member.name },
+        client_urls: Some(member.client).into_iter().filter(|url| !url.is_empty()).collect(),
+        is_learner: !voter,
+    }
+}
+
+/// Members are of no revision.
+fn members(call: &Call) -> Members {
+    let members = member::all(&call.app).into_iter().map(|member| shown(call, member)).collect();
+    Members { header: call.header_now().map(|header| Header { revision: 0, ..header }), members }
+}
+
+pub async fn list(call: Call, request: MemberListRequest) -> Answer<Members> {
+    if request.linearizable {
+        etcd::settle(&call.app, &call.caller(), &Selection::Prefix(Vec::new()), false).await.said()?;
+    }
+    Ok(members(&call))
+}
+
+/// It is a learner until it has come and caught up, whatever is asked: an absent voter would cost the majority.
+pub async fn add(call: Call, request: MemberAddRequest) -> Answer<MemberAddResponse> {
+    let url = request.peer_urls.first().and_then(|url| url.parse::<http::Uri>().ok());
+    let url = url.filter(|url| matches!(url.scheme_str(), Some("http" | "https")) && url.port().is_some());
+    let peer = url.as_ref().and_then(http::Uri::authority).filter(|_| request.peer_urls.len() == 1);
+    let peer = peer.ok_or_else(|| errors::invalid("given member URLs are invalid"))?.as_str();
+    let id = member::admit(&call.app, call.caller(), types::Member::new(peer, peer, ""), None)
+        .await
+        .said()?
+        .outcome;
+    let Members { header, members } = members(&call);
+    Ok(MemberAddResponse { header, member: members.iter().find(|member| member.id == id).cloned(), members })
+}
+
+pub async fn remove(call: Call, request: MemberRequest) -> Answer<Members> {
+    member::remove(&call.app, call.caller(), request.id).await.said()?;
+    let mut rest = members(&call);
+    // This node may learn of it a moment later.
+    rest.members.retain(|member| member.id != request.id);
+    Ok(rest)
+}
+
+pub async fn promote(call: Call, request: MemberRequest) -> Answer<Members> {
+    if member::read(&call.app, request.id).said()?.voter {
+        return Err(errors::etcd(FailedPrecondition, "can only promote a learner member"));
+    }
+    match member::promote(&call.app, call.caller(), request.id).await {
+        Err(fault) if fault.code == Code::NotCaughtUp => Err(errors::etcd(
+            FailedPrecondition,
+            "can only promote a learner member which is in sync with leader",
+        )),
+        promoted => promoted.said().map(|_| members(&call)),
+    }
+}
+
+#[expect(clippy::unused_async, reason = "as every method")]
+pub async fn update(_: Call, _: Nothing) -> Answer<Bare> {
+    Err(errors::unsupported("a member tells its own address: start it with --advertise-peer"))
+}
+
+pub async fn move_leader(call: Call, request: MoveLeaderRequest) -> Answer<Bare> {
+    match member::transfer(&call.app, call.caller(), request.target).await {
+        Err(fault) if matches!(fault.code, Code::NotCaughtUp | Code::MemberNotFound) => {
+            Err(errors::etcd(FailedPrecondition, "bad leader transferee"))
+        }
+        moved => moved.said().map(|_| Bare { header: call.header_now() }),
+    }
+}

@@ -1,0 +1,63 @@
+//! ① Which requests are etcd's, and by which of its doors they come.
+
+use coracle_app::App;
+use coracle_store::Principal;
+use http::header;
+
+use crate::message::{Request, Response};
+use crate::methods::{self, Method};
+use crate::{gateway, grpc, maintenance};
+
+/// Where a request leads. `None` is a method that there is not.
+#[derive(Clone, Copy)]
+pub struct Route(Door);
+
+#[derive(Clone, Copy)]
+enum Door {
+    Grpc(Option<&'static Method>),
+    Json(Option<&'static Method>),
+    Health,
+}
+
+/// The route of a request, if it is one for etcd.
+#[must_use]
+pub fn route(request: &Request) -> Option<Route> {
+    let path = request.uri().path();
+    let content_type = request.headers().get(header::CONTENT_TYPE);
+    if content_type.is_some_and(|named| named.as_bytes().starts_with(b"application/grpc")) {
+        return Some(Route(Door::Grpc(methods::by_grpc(path))));
+    }
+    if let Some(rest) =
+        ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|version| path.strip_prefix(version))
+    {
+        return Some(Route(Door::Json(methods::by_json(rest))));
+    }
+    (path == "/health").then_some(Route(Door::Health))
+}
+
+impl Route {
+    /// What it is counted under.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self.0 {
+            Door::Grpc(method) => method.map_or("", |method| method.grpc),
+            Door::Json(method) => method.map_or("", |method| method.json),
+            Door::Health => "/health",
+        }
+    }
+
+    /// Whether a page could make a browser send it. None speaks gRPC, whose clients often name another host than they reach.
+    #[must_use]
+    pub fn is_open_to_browsers(self) -> bool {
+        !matches!(self.0, Door::Grpc(_))
+    }
+
+    /// Answer the request. It takes its own place among those that are worked on.
+    pub async fn answer(self, app: App, principal: Principal, request: Request) -> Response {
+        match self.0 {
+            Door::Grpc(method) => grpc::answer(app, principal, method, request).await,
+            Door::Json(method) => Box::pin(gateway::answer(app, principal, method, request)).await,
+            Door::Health => Box::pin(maintenance::health(&app, request.uri())).await,
+        }
+    }
+}

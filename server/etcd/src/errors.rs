@@ -1,0 +1,84 @@
+//! ⑦ From a [`Fault`] to etcd's errors. Clients compare their texts letter by letter, and repeat a write by them.
+
+use coracle_api::{Code, Effect};
+use coracle_app::etcd::lease;
+use coracle_app::{Fact, Fault};
+use http::StatusCode;
+use tonic::Code as Grpc;
+use tonic::Status;
+
+pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+pub const NO_LEASE: &str = "etcdserver: requested lease not found";
+
+/// An error with the text that etcd has for it.
+pub fn etcd(code: Grpc, text: &str) -> Status {
+    Status::new(code, format!("etcdserver: {text}"))
+}
+
+pub fn invalid(text: &str) -> Status {
+    etcd(Grpc::InvalidArgument, text)
+}
+
+pub fn no_leader() -> Status {
+    etcd(Grpc::Unavailable, "no leader")
+}
+
+/// What is not there, and what to do instead.
+pub fn unsupported(instead: &str) -> Status {
+    Status::unimplemented(format!("coracle: {instead}"))
+}
+
+pub fn status(fault: &Fault) -> Status {
+    let has = |name, value: &str| fault.facts.contains(&(name, Fact::Text(value.to_owned())));
+    match fault.code {
+        _ if lease::is_gone(fault) => Status::not_found(NO_LEASE),
+        Code::Compacted => Status::out_of_range(COMPACTED),
+        Code::InvalidArgument if fault.argument == Some("revision") => {
+            etcd(Grpc::OutOfRange, "mvcc: required revision is a future revision")
+        }
+        Code::KeyNotFound => invalid("key not found"),
+        Code::AlreadyExists if fault.facts.iter().any(|(name, _)| *name == "session") => {
+            etcd(Grpc::FailedPrecondition, "lease already exists")
+        }
+        Code::AlreadyExists => etcd(Grpc::FailedPrecondition, "Peer URLs already exists"),
+        Code::MemberNotFound => etcd(Grpc::NotFound, "member not found"),
+        Code::WouldLoseQuorum => etcd(Grpc::Unavailable, "unhealthy cluster"),
+        Code::QuotaExceeded | Code::DiskFull => {
+            etcd(Grpc::ResourceExhausted, "mvcc: database space exceeded")
+        }
+        Code::Overloaded | Code::TooManyWaiters | Code::TooManyStreams => {
+            etcd(Grpc::ResourceExhausted, "too many requests")
+        }
+        Code::TooLarge if has("limit", "body_bytes") => invalid("request is too large"),
+        Code::NotImplemented => etcd(Grpc::FailedPrecondition, "not capable"),
+        // Who is told of no leader takes it that nothing was done.
+        Code::CommitTimeout => etcd(Grpc::Unavailable, "request timed out"),
+        Code::NoLeader if fault.effect == Effect::Unknown => etcd(Grpc::Unavailable, "request timed out"),
+        Code::NoLeader => no_leader(),
+        Code::NotReady => {
+            etcd(Grpc::Unavailable, "request timed out, waiting for the applied index took too long")
+        }
+        Code::ShuttingDown => etcd(Grpc::Unavailable, "server stopped"),
+        Code::TooLarge => Status::resource_exhausted(format!("coracle: {}", fault.detail)),
+        Code::InvalidArgument => Status::invalid_argument(format!("coracle: {}", fault.detail)),
+        _ => Status::internal(format!("coracle: {}", fault.detail)),
+    }
+}
+
+/// The status of HTTP by which the gateway says a code.
+pub fn http_status(code: Grpc) -> StatusCode {
+    match code {
+        Grpc::Ok => StatusCode::OK,
+        Grpc::InvalidArgument | Grpc::FailedPrecondition | Grpc::OutOfRange => StatusCode::BAD_REQUEST,
+        Grpc::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Grpc::PermissionDenied => StatusCode::FORBIDDEN,
+        Grpc::NotFound => StatusCode::NOT_FOUND,
+        Grpc::Cancelled => StatusCode::REQUEST_TIMEOUT,
+        Grpc::AlreadyExists | Grpc::Aborted => StatusCode::CONFLICT,
+        Grpc::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Grpc::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Grpc::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Grpc::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Grpc::Unknown | Grpc::Internal | Grpc::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}

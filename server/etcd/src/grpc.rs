@@ -1,0 +1,130 @@
+//! ① ⑦ The door for gRPC. tonic frames the messages; they pass it as bytes, so that it is compiled once for all methods.
+
+use bytes::{Buf, BufMut, Bytes};
+use coracle_app::App;
+use coracle_store::Principal;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use http_body_util::BodyExt;
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::server::{Grpc, StreamingService};
+use tonic::{Code, Status, Streaming};
+
+use crate::call::{Answer, Call, Dialect, MESSAGE_BYTES};
+use crate::errors;
+use crate::message::{Request, Response};
+use crate::methods::{Answers, Method, Run};
+
+pub async fn answer(
+    app: App,
+    principal: Principal,
+    method: Option<&'static Method>,
+    request: Request,
+) -> Response {
+    let needs_leader = request.headers().get("hasleader").is_some_and(|value| value == "true");
+    let unknown = || Status::unimplemented(format!("unknown method {}", request.uri().path()));
+    let serving = method.ok_or_else(unknown).and_then(|method| {
+        Ok((Call::admit(app, principal, method, Dialect::Protobuf, needs_leader)?, &method.run))
+    });
+    let mut grpc = Grpc::new(Raw).max_decoding_message_size(MESSAGE_BYTES);
+    let response = grpc.streaming(Service(Some(serving)), request).await;
+    let failure =
+        Status::from_header_map(response.headers()).map(|status| errors::http_status(status.code()));
+    let mut response = response.map(|body| body.map_err(Into::into).boxed_unsync());
+    // What it is counted as: for HTTP it is a success.
+    if let Some(failure) = failure {
+        response.extensions_mut().insert(failure);
+    }
+    response
+}
+
+/// One call, or why it is refused.
+struct Service(Option<Answer<(Call, &'static Run)>>);
+
+impl StreamingService<Bytes> for Service {
+    type Response = Vec<u8>;
+    type ResponseStream = Answers;
+    type Future = BoxFuture<'static, Answer<tonic::Response<Answers>>>;
+
+    fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
+        let serving = self.0.take().unwrap_or_else(|| Err(Status::internal("called twice")));
+        let mut requests = request.into_inner().map_err(too_large);
+        let answers = async move {
+            let (call, run) = serving?;
+            let patience = call.app.config.body_timeout.as_duration();
+            let mut one = async || match tokio::time::timeout(patience, requests.next()).await {
+                Ok(first) => first.unwrap_or_else(|| Err(Status::internal("the request has no message"))),
+                Err(_) => Err(Status::deadline_exceeded("the request did not come in time")),
+            };
+            match run {
+                Run::Once(run) => Ok(stream::iter([Ok(run(call, one().await?).await?)]).boxed()),
+                Run::Answers(run) => run(call, one().await?).await,
+                Run::Both(run) => run(call, requests.boxed()),
+            }
+        };
+        answers.map(|answers| answers.map(tonic::Response::new)).boxed()
+    }
+}
+
+/// A message over the limit, as gRPC's other servers refuse it.
+fn too_large(status: Status) -> Status {
+    match status.code() {
+        Code::OutOfRange => {
+            Status::resource_exhausted(format!("grpc: received message larger than max ({MESSAGE_BYTES})"))
+        }
+        _ => status,
+    }
+}
+
+/// Messages as they are.
+#[derive(Clone, Copy)]
+struct Raw;
+
+impl Raw {
+    /// Most messages are short, and a buffer is made for each call.
+    fn buffers() -> BufferSettings {
+        BufferSettings::new(512, 32 * 1024)
+    }
+}
+
+impl Codec for Raw {
+    type Encode = Vec<u8>;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Raw {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Vec<u8>, out: &mut EncodeBuf<'_>) -> Answer<()> {
+        out.put_slice(&message);
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        Self::buffers()
+    }
+}
+
+impl Decoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Answer<Option<Bytes>> {
+        Ok(Some(message.copy_to_bytes(message.remaining())))
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        Self::buffers()
+    }
+}

@@ -1,0 +1,154 @@
+//! ① ⑦ The service KV.
+
+mod asked;
+
+use bytes::Bytes;
+use coracle_app::etcd::kv;
+use coracle_store::etcd::{Found, Keys, Step, Stepped, Transacted, Transaction};
+use coracle_store::{Key, Record, Revision};
+use futures::{Stream, stream};
+use tonic::Status;
+
+use crate::call::{Answer, Call, Said};
+use crate::errors;
+use crate::wire::kv::{
+    DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    RangeStreamResponse, ResponseOp, RevisionRequest, TxnRequest, TxnResponse,
+};
+use crate::wire::{Bare, Header};
+
+pub use asked::{key, keys, lease, writable};
+
+/// Keys and values in one message of a streamed range, in bytes, and one more.
+const CHUNK_BYTES: usize = 1024 * 1024;
+
+pub async fn range(call: Call, request: RangeRequest) -> Answer<RangeResponse> {
+    let query = asked::query(&request)?;
+    let (found, revision) =
+        kv::range(&call.app, &call.caller(), &query, request.serializable).await.said()?;
+    Ok(ranged(call.header(revision), &found))
+}
+
+/// All is found at once, for the values are shared; they are copied a message at a time.
+pub async fn range_stream(
+    call: Call,
+    request: RangeRequest,
+) -> Answer<impl Stream<Item = Answer<RangeStreamResponse>>> {
+    let (query, place) = (asked::query(&request)?, call.app.open_stream().said()?);
+    let (found, revision) =
+        kv::range(&call.app, &call.caller(), &query, request.serializable).await.said()?;
+    let Found { items, more, count } = found;
+    let mut last = Some(ranged(call.header(revision), &Found { items: Vec::new(), more, count }));
+    let mut items = items.into_iter().peekable();
+    Ok(stream::iter(std::iter::from_fn(move || {
+        let (_held, mut kvs, mut bytes) = (&place, Vec::new(), 0);
+        while let Some((key, record)) = items.next_if(|_| bytes < CHUNK_BYTES) {
+            bytes += key.as_bytes().len() + record.value.len() + size_of::<KeyValue>();
+            kvs.push(key_value(&key, &record));
+        }
+        let rest = if items.peek().is_some() { RangeResponse::default() } else { last.take()? };
+        Some(Ok(RangeStreamResponse { range_response: Some(RangeResponse { kvs, ..rest }) }))
+    })))
+}
+
+pub async fn put(call: Call, request: PutRequest) -> Answer<PutResponse> {
+    let step = asked::put(&request)?;
+    writable(&request)?;
+    one(&call, step).await?.put.ok_or_else(odd)
+}
+
+pub async fn delete(call: Call, request: DeleteRangeRequest) -> Answer<DeleteRangeResponse> {
+    let step = asked::delete(&request)?;
+    writable(&request)?;
+    one(&call, step).await?.delete.ok_or_else(odd)
+}
+
+/// Delete one key; answers the header.
+pub async fn delete_key(call: &Call, key: Key) -> Answer<Option<Header>> {
+    Ok(one(call, Step::Delete(Keys::One(key), false)).await?.delete.ok_or_else(odd)?.header)
+}
+
+async fn one(call: &Call, step: Step) -> Answer<ResponseOp> {
+    let (done, revision) =
+        kv::transact(&call.app, call.caller(), Transaction::of(step), false).await.said()?;
+    done.steps.first().map(|(_, stepped)| response(call.header(revision), stepped)).ok_or_else(odd)
+}
+
+fn odd() -> Status {
+    Status::internal("coracle: the log answered something unexpected")
+}
+
+pub async fn txn(call: Call, request: TxnRequest) -> Answer<TxnResponse> {
+    let transaction = asked::transaction(&request)?;
+    if transaction.has(&|step| !matches!(step, Step::Range(_))) {
+        writable(&request)?;
+    }
+    let mut operations = request.success.iter().chain(&request.failure);
+    let is_local =
+        operations.all(|operation| operation.range.as_ref().is_some_and(|range| range.serializable));
+    // Comparisons alone are no serializable read: nobody has said so.
+    let is_local = is_local && !(request.success.is_empty() && request.failure.is_empty());
+    let (done, revision) = kv::transact(&call.app, call.caller(), transaction, is_local).await.said()?;
+    Ok(transacted(call.header(revision), &done))
+}
+
+pub async fn compact(call: Call, request: RevisionRequest) -> Answer<Bare> {
+    let floor = u64::try_from(request.revision).map_err(|_| Status::out_of_range(errors::COMPACTED))?;
+    let revision = kv::compact(&call.app, call.caller(), Revision(floor)).await.said()?;
+    Ok(Bare { header: call.header(revision) })
+}
+
+/// Coracle's own: for who brings keys over from an etcd whose revisions clients still have.
+pub async fn leap(call: Call, request: RevisionRequest) -> Answer<Bare> {
+    let to = Revision(request.revision.try_into().unwrap_or_default());
+    Ok(Bare { header: call.header(kv::leap(&call.app, call.caller(), to).await.said()?) })
+}
+
+pub fn key_value(key: &Key, record: &Record) -> KeyValue {
+    KeyValue {
+        key: Bytes::copy_from_slice(key.name()),
+        create_revision: record.create_revision.0.cast_signed(),
+        mod_revision: record.mod_revision.0.cast_signed(),
+        version: record.version.cast_signed(),
+        value: Bytes::copy_from_slice(&record.value),
+        lease: record.session.map_or(0, |id| id.0.cast_signed()),
+    }
+}
+
+fn key_values(items: &[(Key, Record)]) -> Vec<KeyValue> {
+    items.iter().map(|(key, record)| key_value(key, record)).collect()
+}
+
+fn ranged(header: Option<Header>, found: &Found) -> RangeResponse {
+    RangeResponse {
+        header,
+        kvs: key_values(&found.items),
+        more: found.more,
+        count: found.count.cast_signed(),
+    }
+}
+
+/// The header of a step has only its revision.
+fn transacted(header: Option<Header>, done: &Transacted) -> TxnResponse {
+    let step = |(revision, stepped): &(Revision, Stepped)| {
+        response(Some(Header { revision: revision.0.cast_signed(), ..Header::default() }), stepped)
+    };
+    TxnResponse { header, succeeded: done.succeeded, responses: done.steps.iter().map(step).collect() }
+}
+
+fn response(header: Option<Header>, stepped: &Stepped) -> ResponseOp {
+    let mut response = ResponseOp::default();
+    match stepped {
+        Stepped::Range(found) => response.range = Some(ranged(header, found)),
+        Stepped::Put(previous) => {
+            let prev_kv = previous.as_ref().map(|(key, record)| key_value(key, record));
+            response.put = Some(PutResponse { header, prev_kv });
+        }
+        Stepped::Delete(count, previous) => {
+            let (deleted, prev_kvs) = (count.cast_signed(), key_values(previous));
+            response.delete = Some(DeleteRangeResponse { header, deleted, prev_kvs });
+        }
+        Stepped::Nested(done) => response.txn = Some(transacted(Some(Header::default()), done)),
+    }
+    response
+}

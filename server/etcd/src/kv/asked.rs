@@ -1,0 +1,179 @@
+//! ① Requests of KV as the store takes them, and what etcd refuses of them before it looks at a key.
+
+use std::collections::BTreeSet;
+
+use coracle_store::command::Comparison;
+use coracle_store::etcd::{self, Keys, Put, Query, Sort, Step, Target, Transaction};
+use coracle_store::limits::OPERATIONS;
+use coracle_store::{Family, Key, Revision, SessionId};
+
+use crate::call::{Answer, WRITE_BYTES};
+use crate::errors::invalid;
+use crate::wire::kv::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+
+pub fn writable(request: &impl prost::Message) -> Answer<()> {
+    if request.encoded_len() > WRITE_BYTES { Err(invalid("request is too large")) } else { Ok(()) }
+}
+
+pub fn key(name: &[u8]) -> Answer<Key> {
+    if name.is_empty() { Err(invalid("key is not provided")) } else { Ok(Key::new(Family::KV, name)) }
+}
+
+/// No end is one key, and a zero byte is the end of all.
+pub fn keys(name: &[u8], end: &[u8]) -> Answer<Keys> {
+    Ok(match end {
+        [] => Keys::One(key(name)?),
+        [0] => Keys::Range(key(name)?, None),
+        end => Keys::Range(key(name)?, Some(Key::new(Family::KV, end))),
+    })
+}
+
+pub fn lease(id: i64) -> Option<SessionId> {
+    (id != 0).then(|| SessionId(id.cast_unsigned()))
+}
+
+/// What a value of an enum stands for.
+fn one_of<T: Copy, const N: usize>(number: i32, all: [T; N]) -> Option<T> {
+    all.get(usize::try_from(number).ok()?).copied()
+}
+
+pub fn query(request: &RangeRequest) -> Answer<Query> {
+    let keys = keys(&request.key, &request.range_end)?;
+    let sort =
+        one_of(request.sort_target, [Sort::Key, Sort::Version, Sort::Created, Sort::Modified, Sort::Value]);
+    let order = sort.zip(one_of(request.sort_order, [false, false, true]));
+    let (sort, descending) = order.ok_or_else(|| invalid("invalid sort option"))?;
+    let positive = |number: i64| u64::try_from(number).ok().filter(|number| *number > 0);
+    let bounds =
+        |least, most| (least != 0 || most != 0).then_some((least, if most == 0 { i64::MAX } else { most }));
+    Ok(Query {
+        keys,
+        at: positive(request.revision).map(Revision),
+        limit: if request.count_only { Some(0) } else { positive(request.limit) },
+        sort,
+        descending,
+        without_values: request.keys_only,
+        created: bounds(request.min_create_revision, request.max_create_revision),
+        modified: bounds(request.min_mod_revision, request.max_mod_revision),
+    })
+}
+
+pub fn put(request: &PutRequest) -> Answer<Step> {
+    let key = key(&request.key)?;
+    if request.ignore_value && !request.value.is_empty() {
+        return Err(invalid("value is provided"));
+    }
+    if request.ignore_lease && request.lease != 0 {
+        return Err(invalid("lease is provided"));
+    }
+    Ok(Step::Put(Put {
+        key,
+        value: (!request.ignore_value).then(|| request.value[..].into()),
+        lease: lease(request.lease),
+        keeps_lease: request.ignore_lease,
+        answers_previous: request.prev_kv,
+    }))
+}
+
+pub fn delete(request: &DeleteRangeRequest) -> Answer<Step> {
+    Ok(Step::Delete(keys(&request.key, &request.range_end)?, request.prev_kv))
+}
+
+pub fn transaction(request: &TxnRequest) -> Answer<Transaction> {
+    let transaction = nested(request, OPERATIONS)?;
+    Writes::of(&transaction.then)?;
+    Writes::of(&transaction.otherwise)?;
+    Ok(transaction)
+}
+
+/// Each list may have `most` items; those within it as many as the longest has left.
+fn nested(request: &TxnRequest, most: usize) -> Answer<Transaction> {
+    let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
+    let left = most.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
+    let step = |operation: &RequestOp| match operation {
+        RequestOp { range: Some(range), put: None, delete: None, txn: None } => query(range).map(Step::Range),
+        RequestOp { range: None, put: Some(asked), delete: None, txn: None } => put(asked),
+        RequestOp { range: None, put: None, delete: Some(asked), txn: None } => delete(asked),
+        RequestOp { range: None, put: None, delete: None, txn: Some(txn) } => {
+            nested(txn, left).map(Step::Nested)
+        }
+        RequestOp { range: None, put: None, delete: None, txn: None } => Err(invalid("key not found")),
+        _ => Err(invalid("one operation has two requests")),
+    };
+    Ok(Transaction {
+        compares: request.compare.iter().map(compare).collect::<Answer<_>>()?,
+        then: request.success.iter().map(step).collect::<Answer<_>>()?,
+        otherwise: request.failure.iter().map(step).collect::<Answer<_>>()?,
+    })
+}
+
+fn compare(compare: &Compare) -> Answer<etcd::Compare> {
+    let keys = keys(&compare.key, &compare.range_end)?;
+    let is = one_of(
+        compare.result,
+        [Comparison::Equal, Comparison::Greater, Comparison::Less, Comparison::NotEqual],
+    );
+    let than = match compare.target {
+        0 => Some(Target::Version(compare.version)),
+        1 => Some(Target::Created(compare.create_revision)),
+        2 => Some(Target::Modified(compare.mod_revision)),
+        3 => Some(Target::Value(compare.value[..].into())),
+        4 => Some(Target::Lease(compare.lease)),
+        _ => None,
+    };
+    let (is, than) = is.zip(than).ok_or_else(|| invalid("unknown result or target of a compare"))?;
+    Ok(etcd::Compare { keys, is, than })
+}
+
+/// What a list of steps may write.
+#[derive(Default)]
+struct Writes<'a> {
+    puts: BTreeSet<&'a Key>,
+    deletes: Vec<&'a Keys>,
+}
+
+impl<'a> Writes<'a> {
+    /// Refuse a key that is put twice, or put and deleted, by steps that can both be taken.
+    ///
+    /// As etcd does, which programs count on: it lets a delete to the end of all keys pass, and does not hold the deletes
+    /// of a nested transaction against the puts of nested ones before it.
+    fn of(steps: &'a [Step]) -> Answer<Self> {
+        let mut all = Self::default();
+        all.deletes.extend(
+            steps.iter().filter_map(|step| if let Step::Delete(keys, _) = step { Some(keys) } else { None }),
+        );
+        for step in steps {
+            if let Step::Nested(nested) = step {
+                let (then, otherwise) = (Self::of(&nested.then)?, Self::of(&nested.otherwise)?);
+                all.put(&then.puts | &otherwise.puts)?;
+                all.deletes.extend(then.deletes.into_iter().chain(otherwise.deletes));
+            }
+        }
+        let mut own = BTreeSet::new();
+        let mut puts =
+            steps.iter().filter_map(|step| if let Step::Put(put) = step { Some(&put.key) } else { None });
+        if !puts.all(|key| own.insert(key)) {
+            return Err(twice());
+        }
+        all.put(own)?;
+        Ok(all)
+    }
+
+    fn put(&mut self, keys: BTreeSet<&'a Key>) -> Answer<()> {
+        let deletes_one = |deleted: &&Keys| match deleted {
+            Keys::One(key) => keys.contains(key),
+            Keys::Range(start, end) => {
+                keys.range::<&Key, _>(start..).next().is_some_and(|key| Some(*key) < end.as_ref())
+            }
+        };
+        if self.deletes.iter().any(deletes_one) || !keys.is_disjoint(&self.puts) {
+            return Err(twice());
+        }
+        self.puts.extend(keys);
+        Ok(())
+    }
+}
+
+fn twice() -> tonic::Status {
+    invalid("duplicate key given in txn request")
+}

@@ -1,0 +1,89 @@
+//! ① ⑦ The service Lease. Times are whole seconds.
+
+use bytes::Bytes;
+use coracle_app::etcd::lease;
+use coracle_app::rest::Leave;
+use coracle_store::etcd::LONGEST_TTL;
+use coracle_store::{Millis, SessionId};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt, future, stream};
+use tonic::Code;
+
+use crate::call::{Answer, Call, Said};
+use crate::wire::lease::{
+    GrantRequest, Granted, Lease, LeasesResponse, TimeToLiveRequest, TimeToLiveResponse,
+};
+use crate::wire::{Bare, Nothing};
+use crate::{errors, kv};
+
+/// A shorter lease is given this ttl, as by etcd: it would not outlast an election.
+const SHORTEST: i64 = 2;
+/// Renewals of one stream that are under way at once. A client renews all of its leases on one.
+const AT_ONCE: usize = 1_024;
+
+pub async fn grant(call: Call, request: GrantRequest) -> Answer<Granted> {
+    let ttl = request.ttl.max(SHORTEST);
+    let millis = Millis(ttl.cast_unsigned().saturating_mul(1000));
+    if millis > LONGEST_TTL {
+        return Err(errors::etcd(Code::OutOfRange, "too large lease TTL"));
+    }
+    let (id, revision) =
+        lease::grant(&call.app, call.caller(), kv::lease(request.id), millis).await.said()?;
+    Ok(Granted { header: call.header(revision), id: id.0.cast_signed(), ttl })
+}
+
+pub async fn revoke(call: Call, request: Lease) -> Answer<Bare> {
+    let revision = lease::revoke(&call.app, call.caller(), session(request.id)).await.said()?;
+    Ok(Bare { header: call.header(revision) })
+}
+
+/// One answer to each request, in their order. A lease that has ended has no time left; that is no error.
+pub fn keep_alive(
+    call: Call,
+    requests: impl Stream<Item = Answer<Lease>> + Send + 'static,
+) -> Answer<impl Stream<Item = Answer<Granted>> + Send> {
+    let (app, place) = (call.app.clone(), call.app.open_stream().said()?);
+    let call = std::sync::Arc::new(call);
+    let renew = move |Lease { id }| {
+        let call = call.clone();
+        async move {
+            let ttl = lease::renew(&call.app, &call.caller(), session(id)).await.said()?;
+            Ok(Granted {
+                header: call.header_now(),
+                id,
+                ttl: ttl.map_or(0, |ttl| ttl.as_secs().cast_signed()),
+            })
+        }
+    };
+    let stopping = async move {
+        app.drained().await;
+        drop(place);
+        Some(Err(Leave::Draining.into()).said())
+    };
+    let answers = requests.map_ok(renew).try_buffered(AT_ONCE).map(Some).chain(stream::iter([None]));
+    let both = stream::select(answers, stopping.into_stream());
+    Ok(both.take_while(|answer| future::ready(answer.is_some())).filter_map(future::ready))
+}
+
+pub async fn time_to_live(call: Call, request: TimeToLiveRequest) -> Answer<TimeToLiveResponse> {
+    let living = lease::read(&call.app, &call.caller(), session(request.id), request.keys).await.said()?;
+    let gone =
+        TimeToLiveResponse { header: call.header_now(), id: request.id, ttl: -1, ..Default::default() };
+    let Some(lease::Living { ttl, left, keys }) = living else { return Ok(gone) };
+    Ok(TimeToLiveResponse {
+        // Some of its time has always passed.
+        ttl: left.as_secs().min(ttl.0.saturating_sub(1) / 1000).cast_signed(),
+        granted_ttl: (ttl.0 / 1000).cast_signed(),
+        keys: keys.iter().map(|key| Bytes::copy_from_slice(key.name())).collect(),
+        ..gone
+    })
+}
+
+pub async fn leases(call: Call, _: Nothing) -> Answer<LeasesResponse> {
+    let ids = lease::all(&call.app, &call.caller()).await.said()?;
+    let leases = ids.into_iter().map(|id| Lease { id: id.0.cast_signed() }).collect();
+    Ok(LeasesResponse { header: call.header_now(), leases })
+}
+
+fn session(id: i64) -> SessionId {
+    SessionId(id.cast_unsigned())
+}

@@ -1,0 +1,23 @@
+//! ① ⑦ The protocols of etcd: version 3 by gRPC and by JSON, from one table of methods.
+//!
+//! What is routed stands in [`methods`]; what differs from etcd in `docs/ETCD.md`.
+
+mod call;
+mod door;
+mod errors;
+mod gateway;
+mod grpc;
+mod message;
+mod methods;
+mod wire;
+
+mod auth;
+mod cluster;
+mod kv;
+mod lease;
+mod line;
+mod maintenance;
+mod watch;
+
+pub use door::{Route, route};
+pub use message::{Body, Request, Response};

@@ -1,0 +1,93 @@
+//! ① ⑦ The services Lock and Election. At etcd they are clients of its other services, and their errors have no code.
+
+use bytes::Bytes;
+use coracle_api::Code;
+use coracle_app::Fault;
+use coracle_app::etcd::lease::is_gone;
+use coracle_app::etcd::line::{self, Observer, Place};
+use coracle_store::{Key, Record, Revision, Value};
+use futures::{Stream, stream};
+use tonic::Status;
+
+use crate::call::{Answer, Call, Said};
+use crate::wire::Bare;
+use crate::wire::line::{
+    CampaignResponse, LeaderKey, LeaderResponse, LineRequest, LockResponse, ProclaimRequest, UnlockRequest,
+};
+use crate::{errors, kv};
+
+fn status(fault: &Fault) -> Status {
+    match fault.code {
+        _ if is_gone(fault) => Status::unknown(errors::NO_LEASE),
+        Code::ClaimEnded => Status::unknown("mutex: session is expired"),
+        _ => errors::status(fault),
+    }
+}
+
+async fn wait(call: &mut Call, request: &LineRequest, value: &[u8]) -> Answer<(Place, Revision)> {
+    kv::writable(request)?;
+    call.leave_place();
+    let waited = line::wait(&call.app, call.caller(), &request.name, kv::lease(request.lease), value.into());
+    waited.await.map_err(|fault| status(&fault))
+}
+
+pub async fn lock(mut call: Call, request: LineRequest) -> Answer<LockResponse> {
+    let (place, revision) = wait(&mut call, &request, &[]).await?;
+    Ok(LockResponse { header: call.header(revision), key: Bytes::copy_from_slice(place.key.name()) })
+}
+
+pub async fn unlock(call: Call, request: UnlockRequest) -> Answer<Bare> {
+    Ok(Bare { header: kv::delete_key(&call, key(&request.key)?).await? })
+}
+
+fn key(name: &[u8]) -> Answer<Key> {
+    kv::key(name).map_err(|status| Status::unknown(status.message()))
+}
+
+pub async fn campaign(mut call: Call, request: LineRequest) -> Answer<CampaignResponse> {
+    let (Place { key, created, lease }, revision) = wait(&mut call, &request, &request.value).await?;
+    let leader = LeaderKey {
+        name: request.name,
+        key: Bytes::copy_from_slice(key.name()),
+        rev: created.0.cast_signed(),
+        lease: lease.map_or(0, |lease| lease.0.cast_signed()),
+    };
+    Ok(CampaignResponse { header: call.header(revision), leader: Some(leader) })
+}
+
+async fn change(call: &Call, request: &ProclaimRequest, value: Option<Value>) -> Answer<(bool, Bare)> {
+    kv::writable(request)?;
+    let leader =
+        request.leader.as_ref().ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
+    let (created, lease) = (Revision(leader.rev.cast_unsigned()), kv::lease(leader.lease));
+    let place = Place { key: key(&leader.key)?, created, lease };
+    let changed = line::change(&call.app, call.caller(), &place, value).await;
+    let (was_there, revision) = changed.map_err(|fault| status(&fault))?;
+    Ok((was_there, Bare { header: call.header(revision) }))
+}
+
+pub async fn proclaim(call: Call, request: ProclaimRequest) -> Answer<Bare> {
+    let (was_there, answer) = change(&call, &request, Some(request.value[..].into())).await?;
+    if was_there { Ok(answer) } else { Err(Status::unknown("election: not leader")) }
+}
+
+pub async fn resign(call: Call, request: ProclaimRequest) -> Answer<Bare> {
+    Ok(change(&call, &request, None).await?.1)
+}
+
+pub async fn leader(call: Call, request: LineRequest) -> Answer<LeaderResponse> {
+    let (first, revision) = line::first(&call.app, &call.caller(), &request.name).await.said()?;
+    Ok(led(&call, &first.ok_or_else(|| Status::unknown("election: no leader"))?, revision))
+}
+
+pub async fn observe(call: Call, request: LineRequest) -> Answer<impl Stream<Item = Answer<LeaderResponse>>> {
+    let observer = Observer::open(&call.app, &call.caller(), &request.name).await.said()?;
+    Ok(stream::try_unfold((call, observer), |(call, mut observer)| async move {
+        let (first, revision) = observer.next(&call.caller()).await.said()?;
+        Ok(Some((led(&call, &first, revision), (call, observer))))
+    }))
+}
+
+fn led(call: &Call, (key, record): &(Key, Record), revision: Revision) -> LeaderResponse {
+    LeaderResponse { header: call.header(revision), kv: Some(kv::key_value(key, record)) }
+}

@@ -1,0 +1,112 @@
+//! ① ⑦ The service Maintenance, and the checks of health.
+
+#![expect(clippy::unused_async, reason = "as every method")]
+
+use coracle_app::etcd::{VERSION, kv};
+use coracle_app::{App, cluster, health, member};
+use coracle_store::Revision;
+use http::{StatusCode, Uri};
+use serde_json::json;
+
+use crate::call::{Answer, Call, Said};
+use crate::errors;
+use crate::gateway::JSON;
+use crate::message::{Response, whole};
+use crate::wire::cluster::{
+    Alarm, AlarmRequest, AlarmResponse, HashResponse, HealthResponse, StatusResponse,
+};
+use crate::wire::kv::RevisionRequest;
+use crate::wire::{Bare, Nothing};
+
+/// Alarms, by their numbers.
+const NOSPACE: i32 = 1;
+const CORRUPT: i32 = 2;
+
+/// Of this node. They are what is so, and end by themselves.
+fn alarms(app: &App) -> Vec<(i32, &'static str)> {
+    let status = cluster::status(app);
+    let is_full = status.full || status.state_full || status.live_bytes >= status.settings.quota_bytes;
+    let alarms = [(is_full, (NOSPACE, "NOSPACE")), (status.diverged, (CORRUPT, "CORRUPT"))];
+    alarms.into_iter().filter_map(|(is_on, alarm)| is_on.then_some(alarm)).collect()
+}
+
+pub async fn status(call: Call, _: Nothing) -> Answer<StatusResponse> {
+    let status = cluster::status(&call.app);
+    let leaderless = status.leader.is_none().then(|| errors::no_leader().message().to_owned());
+    let alarms =
+        alarms(&call.app).into_iter().map(|(_, name)| format!("memberID:{} alarm:{name} ", status.id));
+    // Tools divide by it.
+    let size = (status.live_bytes + health::contents(&call.app).history.bytes as u64).max(1).cast_signed();
+    Ok(StatusResponse {
+        header: call.header_now(),
+        version: VERSION.to_owned(),
+        db_size: size,
+        leader: status.leader.unwrap_or_default(),
+        raft_index: status.committed,
+        raft_term: status.term,
+        raft_applied_index: status.applied,
+        errors: leaderless.into_iter().chain(alarms).collect(),
+        db_size_in_use: size,
+        is_learner: member::read(&call.app, status.id).is_ok_and(|own| !own.voter),
+        storage_version: VERSION.to_owned(),
+        db_size_quota: status.settings.quota_bytes.try_into().unwrap_or(i64::MAX),
+        downgrade_info: Some(Nothing {}),
+    })
+}
+
+pub async fn alarm(call: Call, request: AlarmRequest) -> Answer<AlarmResponse> {
+    let mut found = alarms(&call.app);
+    match request.action {
+        0 => found.retain(|(alarm, _)| [0, *alarm].contains(&request.alarm)),
+        2 => found.clear(),
+        _ => return Err(errors::unsupported("alarms come and go with their causes")),
+    }
+    let alarms = found.into_iter().map(|(alarm, _)| Alarm { member: call.app.id(), alarm }).collect();
+    Ok(AlarmResponse { header: call.header_now(), alarms })
+}
+
+/// There is nothing to do: a checkpoint gives back its room by itself.
+pub async fn defragment(call: Call, _: Nothing) -> Answer<Bare> {
+    Ok(Bare { header: call.header_now() })
+}
+
+pub async fn hash(call: Call, _: Nothing) -> Answer<HashResponse> {
+    let HashResponse { header, hash, .. } = hash_kv(call, RevisionRequest::default()).await?;
+    Ok(HashResponse { header, hash, ..HashResponse::default() })
+}
+
+pub async fn hash_kv(call: Call, request: RevisionRequest) -> Answer<HashResponse> {
+    let at = u64::try_from(request.revision).ok().filter(|at| *at > 0).map(Revision);
+    let hashed = kv::hash(&call.app, &call.caller(), at).await.said()?;
+    Ok(HashResponse {
+        header: call.header(hashed.newest),
+        hash: u32::try_from(hashed.hash >> 32).unwrap_or_default(),
+        compact_revision: if hashed.floor.0 == 0 { -1 } else { hashed.floor.0.cast_signed() },
+        hash_revision: hashed.at.0.cast_signed(),
+    })
+}
+
+pub async fn downgrade(_: Call, _: Nothing) -> Answer<Bare> {
+    Err(errors::unsupported("to keep the way back, upgrade with --hold-level"))
+}
+
+/// gRPC's own check, which probes of Kubernetes make.
+pub async fn check(call: Call, _: Nothing) -> Answer<HealthResponse> {
+    Ok(HealthResponse { status: if call.app.is_leaving() { 2 } else { 1 } })
+}
+
+/// `GET /health`: as `/readyz`, or as `/livez` with `serializable=true`; `exclude=NOSPACE` passes over that alarm.
+pub async fn health(app: &App, uri: &Uri) -> Response {
+    let has = |pair: &str| uri.query().is_some_and(|query| query.split('&').any(|given| given == pair));
+    let checks = if has("serializable=true") {
+        health::is_alive(app)
+    } else {
+        health::is_ready(app, app.deadline()).await
+    };
+    let is_excluded =
+        |name| (name == "space" && has("exclude=NOSPACE")) || (name == "hash" && has("exclude=CORRUPT"));
+    let reason = checks.into_iter().filter(|(name, _)| !is_excluded(*name)).find_map(|(_, wrong)| wrong);
+    let status = if reason.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+    let body = json!({"health": reason.is_none().to_string(), "reason": reason.unwrap_or_default()});
+    whole(status, JSON, body.to_string())
+}

@@ -1,0 +1,55 @@
+//! ① ⑦ Requests and answers of HTTP with their bodies, as they pass between a connection and these doors.
+
+use std::error::Error;
+
+use bytes::Bytes;
+use coracle_api::Code;
+use coracle_app::refusal::too_large;
+use coracle_app::{App, Fault};
+use futures::{Stream, StreamExt};
+use http::{HeaderValue, StatusCode, header};
+use http_body::Frame;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited, StreamBody};
+use hyper::body::Incoming;
+
+/// Of a body that is no gRPC: the largest request that etcd takes, in base64 or percent-encoding.
+pub const BODY_BYTES: usize = 4 * 1024 * 1024;
+
+pub type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
+pub type Request = http::Request<Incoming>;
+pub type Response = http::Response<Body>;
+
+/// An answer that is there.
+pub fn whole(status: StatusCode, content_type: &'static str, bytes: impl Into<Bytes>) -> Response {
+    let bytes = bytes.into();
+    let length = HeaderValue::from(bytes.len());
+    let mut response = typed(content_type, Full::new(bytes).map_err(Into::into).boxed_unsync());
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_LENGTH, length);
+    response
+}
+
+/// An answer whose head goes out now, and each piece when it comes.
+pub fn streamed(content_type: &'static str, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    typed(content_type, StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece)))).boxed_unsync())
+}
+
+fn typed(content_type: &'static str, body: Body) -> Response {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+/// The whole body, within its limit and its time.
+pub async fn read_body(app: &App, body: Incoming) -> Result<Bytes, Fault> {
+    let collected = Limited::new(body, BODY_BYTES).collect();
+    match tokio::time::timeout(app.config.body_timeout.as_duration(), collected).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            Err(too_large("body_bytes", BODY_BYTES as u64, None))
+        }
+        Ok(Err(error)) => Err(Fault::new(Code::InvalidArgument, format!("the body is broken: {error}"))),
+        Err(_) => Err(Fault::new(Code::InvalidArgument, "the body did not come in time")),
+    }
+}

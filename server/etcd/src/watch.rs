@@ -1,0 +1,178 @@
+//! ① ⑦ The service Watch: requests begin and end watches, and what those tell goes out on the one stream.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use coracle_api::Code;
+use coracle_app::etcd::watch::{Told, Wanted, Watches};
+use coracle_store::etcd::Keys;
+use coracle_store::{Event as Happened, Revision};
+use futures::{Stream, StreamExt, stream};
+use prost::Message;
+
+use crate::call::{Answer, Call, MESSAGE_BYTES, Said};
+use crate::wire::kv::KeyValue;
+use crate::wire::watch::{Create, Event, WatchRequest, WatchResponse};
+use crate::{errors, kv};
+
+/// The id in an answer that is for all watches, or for one that was not begun.
+const NO_WATCH: i64 = -1;
+/// Bytes of changes that are told together to a client that takes them in fragments.
+const FRAGMENTED_BYTES: usize = 16 * 1024 * 1024;
+
+pub fn watch(
+    call: Call,
+    requests: impl Stream<Item = Answer<WatchRequest>> + Send + Unpin,
+) -> Answer<impl Stream<Item = Answer<WatchResponse>> + Send> {
+    let beat = call.app.config.etcd_progress_interval.as_duration();
+    let watches = Watches::open(&call.app, Some(beat)).said()?.with_leader(call.needs_leader);
+    let open = Open { call, watches, forms: BTreeMap::new(), next_id: 0, unsent: VecDeque::new() };
+    Ok(stream::try_unfold((open, requests.fuse()), |(mut open, mut requests)| async move {
+        loop {
+            if let Some(response) = open.unsent.pop_front() {
+                return Ok(Some((response, (open, requests))));
+            }
+            // A client that has no more to say still listens.
+            tokio::select! {
+                biased;
+                Some(request) = requests.next() => open.take(request?).await?,
+                told = open.watches.next() => open.tell(told.said()?),
+            }
+        }
+    }))
+}
+
+struct Open {
+    call: Call,
+    watches: Watches,
+    forms: BTreeMap<i64, Form>,
+    /// The first that may be free for a watch that names none.
+    next_id: i64,
+    unsent: VecDeque<WatchResponse>,
+}
+
+/// How a watch wants its events.
+#[derive(Clone, Copy, Default)]
+struct Form {
+    with_previous: bool,
+    in_fragments: bool,
+}
+
+impl Open {
+    fn answer(&self, watch_id: i64, revision: Revision) -> WatchResponse {
+        WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
+    }
+
+    fn end(&self, watch_id: i64) -> WatchResponse {
+        WatchResponse { header: self.call.header_now(), watch_id, canceled: true, ..WatchResponse::default() }
+    }
+
+    async fn take(&mut self, request: WatchRequest) -> Answer<()> {
+        if let Some(create) = request.create {
+            let response = Box::pin(self.create(&create)).await?;
+            self.unsent.push_back(response);
+        } else if let Some(id) = request.cancel.map(|cancel| cancel.watch_id) {
+            // Also one that compaction has ended: it is the client's until it says so.
+            self.watches.remove(id);
+            let was_there = self.forms.remove(&id).is_some();
+            self.unsent.extend(was_there.then(|| self.end(id)));
+        } else if request.progress.is_some() {
+            self.watches.ask_progress();
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self, create: &Create) -> Answer<WatchResponse> {
+        let refusal = WatchResponse { created: true, ..self.end(NO_WATCH) };
+        let refused = |why: &str| Ok(WatchResponse { cancel_reason: why.to_owned(), ..refusal });
+        let keys = kv::keys(if create.key.is_empty() { &[0] } else { &create.key }, &create.range_end)?;
+        let Ok(from) = u64::try_from(create.start_revision) else { return refused(errors::COMPACTED) };
+        if matches!(&keys, Keys::Range(start, Some(end)) if end <= start) {
+            return refused("mvcc: watcher range is empty");
+        }
+        let id = match create.watch_id {
+            0 => {
+                let id = (self.next_id..i64::MAX).find(|id| !self.forms.contains_key(id)).unwrap_or_default();
+                self.next_id = id + 1;
+                id
+            }
+            id if self.forms.contains_key(&id) => {
+                return refused("mvcc: duplicate watch ID provided on the WatchStream");
+            }
+            id => id,
+        };
+        let all = Wanted::all_of(&keys);
+        let wanted = Wanted {
+            from: (from > 0).then_some(Revision(from)),
+            puts: !create.filters.contains(&0),
+            deletes: !create.filters.contains(&1),
+            progress: create.progress_notify,
+            together: if create.fragment { FRAGMENTED_BYTES } else { all.together },
+            ..all
+        };
+        let revision = match self.watches.add(&self.call.caller(), id, wanted).await {
+            Err(fault) if fault.code == Code::TooManyStreams => {
+                return refused(&format!("coracle: {}", fault.detail));
+            }
+            added => added.said()?,
+        };
+        self.forms.insert(id, Form { with_previous: create.prev_kv, in_fragments: create.fragment });
+        Ok(WatchResponse { created: true, ..self.answer(id, revision) })
+    }
+
+    fn tell(&mut self, told: Told) {
+        match told {
+            Told::Progress { id, revision } => {
+                self.unsent.push_back(self.answer(id.unwrap_or(NO_WATCH), revision))
+            }
+            Told::Compacted { id, oldest } => {
+                self.unsent
+                    .push_back(WatchResponse { compact_revision: oldest.0.cast_signed(), ..self.end(id) });
+            }
+            Told::Events { id, events, revision } => {
+                let form = self.forms.get(&id).copied().unwrap_or_default();
+                let (mut response, mut bytes) = (self.answer(id, revision), 0);
+                for (revision, happened) in &events {
+                    let event = event(*revision, happened, form.with_previous);
+                    if form.in_fragments {
+                        // With its tag and length, and room for the rest of the answer.
+                        let more = event.encoded_len() + 8;
+                        if bytes > 0 && bytes + more + 64 > MESSAGE_BYTES {
+                            let events = std::mem::take(&mut response.events);
+                            self.unsent.push_back(WatchResponse {
+                                events,
+                                fragment: true,
+                                ..response.clone()
+                            });
+                            bytes = 0;
+                        }
+                        bytes += more;
+                    }
+                    response.events.push(event);
+                }
+                self.unsent.push_back(response);
+            }
+        }
+    }
+}
+
+fn event(
+    revision: Revision,
+    Happened { key, record, previous, .. }: &Happened,
+    with_previous: bool,
+) -> Event {
+    let gone = || KeyValue {
+        key: Bytes::copy_from_slice(key.name()),
+        mod_revision: revision.0.cast_signed(),
+        ..KeyValue::default()
+    };
+    let is_new = record.as_ref().is_some_and(|record| record.create_revision == revision);
+    Event {
+        kind: record.is_none().into(),
+        kv: Some(record.as_ref().map_or_else(gone, |record| kv::key_value(key, record))),
+        prev_kv: previous
+            .as_ref()
+            .filter(|_| with_previous && !is_new)
+            .map(|record| kv::key_value(key, record)),
+    }
+}

@@ -1,0 +1,66 @@
+//! ① ⑦ etcd's messages, each written once for protobuf and for JSON. Numbers and names are those of its `.proto` files.
+//!
+//! The members of a `oneof` are optional fields, which is the same on the wire; an enum is its number.
+
+pub mod cluster;
+mod json;
+pub mod kv;
+pub mod lease;
+pub mod line;
+pub mod watch;
+
+pub use json::{Json, Object, members};
+
+/// See the module.
+pub trait Message: prost::Message + Default + Json {}
+
+impl<M: prost::Message + Default + Json> Message for M {}
+
+/// A field is its number, its name, its name in JSON if that is another, its type, how prost takes it, and for an enum the
+/// names of its values.
+macro_rules! messages {
+    ($($(#[$doc:meta])* $Message:ident {
+        $($tag:tt $field:ident $($json:literal)?: $type:ty = [$($kind:tt)*] $(($($value:ident)*))?;)*
+    })*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, PartialEq, prost::Message)]
+        pub struct $Message {
+            $(#[prost($($kind)*, tag = $tag)] pub $field: $type,)*
+        }
+
+        impl $crate::wire::Json for $Message {
+            #[allow(unused_mut, reason = "a message may have no field")]
+            fn write(&self, out: &mut Vec<u8>, _: &[&str]) {
+                let mut object = $crate::wire::Object::begin(out);
+                $(object.member([$($json,)? stringify!($field)][0], &self.$field, &[$($(stringify!($value)),*)?]);)*
+                object.end();
+            }
+
+            #[allow(unused_variables, reason = "a message may have no field")]
+            fn read(value: &serde_json::Value, _: &[&str]) -> Result<Self, String> {
+                let members = $crate::wire::members(value)?;
+                Ok(Self { $($field: members.get([$($json,)? stringify!($field)][0], &[$($(stringify!($value)),*)?])?,)* })
+            }
+
+            fn is_zero(&self) -> bool {
+                false
+            }
+        }
+    )*};
+}
+pub(crate) use messages;
+
+messages! {
+    Header {
+        1 cluster_id: u64 = [uint64];
+        2 member_id: u64 = [uint64];
+        3 revision: i64 = [int64];
+        4 raft_term: u64 = [uint64];
+    }
+    /// Any request of which nothing is read.
+    Nothing {}
+    /// Any answer that has nothing but its header.
+    Bare {
+        1 header: Option<Header> = [message, optional];
+    }
+}

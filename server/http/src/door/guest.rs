@@ -1,0 +1,65 @@
+//! ① ⑦ Another protocol on the same connections. It is given its requests, and says all of its answers itself.
+
+use std::error::Error;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use coracle_app::App;
+use coracle_store::Principal;
+use futures::future::BoxFuture;
+use http_body::Frame;
+use http_body_util::combinators::UnsyncBoxBody;
+
+use crate::door::activity::Open;
+use crate::door::edge::Edge;
+use crate::door::message::Request;
+use crate::door::unsent::{Rest, SMALL};
+
+pub type GuestBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
+
+/// Says whether a request is one of its own.
+pub type Guest = fn(&Request) -> Option<Visit>;
+
+/// A request that a guest takes.
+pub struct Visit {
+    /// What it is counted under.
+    pub route: &'static str,
+    /// Its `Host` and `Origin` are checked.
+    pub is_open_to_browsers: bool,
+    /// An answer whose status does not say how it has ended has another one among its extensions.
+    pub answer:
+        Box<dyn FnOnce(App, Principal, Request) -> BoxFuture<'static, http::Response<GuestBody>> + Send>,
+}
+
+/// The body of a guest's answer, with its trailers. What is large of it waits in [`crate::door::unsent`] for its reader.
+pub struct Relayed {
+    pub body: GuestBody,
+    pub rest: Option<Rest>,
+    pub edge: Edge,
+    pub _open: Open,
+}
+
+impl http_body::Body for Relayed {
+    type Data = Bytes;
+    type Error = Box<dyn Error + Send + Sync>;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        loop {
+            if let Some(piece) = self.rest.as_mut().and_then(Rest::piece) {
+                return Poll::Ready(Some(piece.map(Frame::data).map_err(Into::into)));
+            }
+            self.rest = None;
+            let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+            match frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
+                Some(bytes) if bytes.len() > SMALL => {
+                    self.rest = Some(self.edge.unsent.keep(bytes.clone(), 0))
+                }
+                _ => return Poll::Ready(frame),
+            }
+        }
+    }
+}
