@@ -3,10 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_app::App;
+use coracle_app::hold::{Held, Hold, Holding, Opened, Stream};
+use coracle_app::{App, Caller, Fault, session};
 use coracle_raft::Node;
 use coracle_raft::files::sim::{Loss, SimDisk};
-use coracle_store::Level;
+use coracle_store::command::OpenSession;
+use coracle_store::{Level, Millis, Principal, SessionId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Machine, until};
@@ -130,5 +132,65 @@ fn a_restart_takes_no_move_back() {
         let is_taken_back = timeout(Duration::from_secs(5), until(|| !is_known())).await.is_ok();
         ensure!(!is_taken_back, "M1", "", "n1 is known at its old address again");
         cluster.recovers().await
+    });
+}
+
+/// The URL of an earlier run outranked that of a restart whose clock was behind, and stayed for ever.
+#[test]
+fn a_restart_corrects_the_client_url_of_an_earlier_run() {
+    script(3, async |cluster| {
+        sleep(Duration::from_secs(3)).await;
+        let follower =
+            cluster.machines().into_iter().find(|it| it.status().is_some_and(|it| it.leader != Some(it.id)));
+        let follower = follower.expect("two of three follow");
+        let id = follower.status().expect("it runs").id;
+        let is_at = |url: &str| {
+            cluster.world.ledger.borrow().membership.get_node(&id).is_some_and(|it| it.client == url)
+        };
+        follower.host.disk_stalls.set(Instant::now() + Duration::from_mins(1));
+        let _ =
+            follower.operate(async |node: Node, _| node.here(None, Some("http://earlier:7070".into()))).await;
+        until(|| is_at("http://earlier:7070")).await;
+        follower.loss.set(Loss::All);
+        follower.hold_down();
+        follower.host.disk_stalls.set(Instant::now());
+        follower.host.clock_ahead.set(-60_000);
+        follower.let_up();
+        until(|| is_at(&follower.member().client)).await;
+        Ok(())
+    });
+}
+
+/// A stream ended its wait only when it had nothing else to do.
+#[test]
+fn the_wait_of_a_busy_stream_ends_in_time() {
+    /// Never granted, and always something to look at.
+    struct Busy;
+
+    impl Held for Busy {
+        type News = ();
+
+        async fn look(&mut self, _: &mut Holding<()>) -> Result<(), Fault> {
+            sleep(Duration::from_millis(10)).await;
+            Ok(())
+        }
+
+        async fn changed(&mut self) {}
+    }
+
+    script(1, async |cluster| {
+        let waited = cluster.door(0).run(async |app: App| {
+            let caller = Caller::new(Principal("ann".into()), Instant::now(), app.deadline());
+            let (session, ttl) = (SessionId(1), Duration::from_secs(30));
+            session::open(&app, caller.clone(), OpenSession::new(session, Millis(30_000))).await?;
+            let opened = Opened { session, replayed: false, wait: Some(Duration::from_secs(1).into()) };
+            let hold = Hold { ttl: ttl.into(), expire_at_once: false };
+            let mut stream = Stream::open(&app, &caller, hold, opened, app.open_stream()?, Busy).await?;
+            while stream.next().await.is_some() {}
+            Ok::<_, Fault>(caller.received.elapsed())
+        });
+        let waited = waited.await.expect("the node runs").expect("a stream");
+        ensure!(waited < Duration::from_secs(2), "A1", "", "a wait of a second takes {waited:?}");
+        Ok(())
     });
 }

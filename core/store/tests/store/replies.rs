@@ -175,3 +175,17 @@ fn what_a_former_level_remembered_is_known_when_it_has_risen() {
     let refused = ask(&mut restarted(&store), BEGIN, &timed(BEGIN, 1), put(b"1", false)).result;
     assert_eq!(refused, Err(Refusal::IdempotencyKeyExpired(Timestamp(BEGIN), Timestamp(BEGIN))));
 }
+
+/// A delta with nothing but replies of level 1 was taken for empty: after a restart a retry was done again.
+#[test]
+fn replies_of_level_1_outlast_a_checkpoint_that_failed() {
+    let mut store = Store::new(Box::new(NoProgram), Level::FIRST);
+    ask(&mut store, BEGIN, "once", Action::Noop);
+    let failed = store.take_delta();
+    noop(&mut store, BEGIN + 1);
+    let mut loader = Loader::new(Box::new(NoProgram));
+    for row in rows_of(&store.take_delta().after(failed)) {
+        loader.row(row.table, &row.key, &row.value.unwrap()).unwrap();
+    }
+    assert!(ask(&mut loader.finish().unwrap(), BEGIN + 2, "once", Action::Noop).replayed);
+}
