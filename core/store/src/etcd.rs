@@ -219,7 +219,7 @@ impl Entry<'_> {
             }
             Ask::Compact(floor) => {
                 let state = &mut *self.txn.state;
-                if floor <= state.floor {
+                if floor <= state.floor && state.floor.0 > 0 {
                     return Err(Refusal::Compacted(state.floor));
                 }
                 query::view_at(state, Some(floor))?;

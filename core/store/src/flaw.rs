@@ -43,6 +43,10 @@ flaws! {
     SnapshotWithoutReplies,
     /// A watch goes on behind compacted history, and tells no gap.
     SilentGap,
+    /// The progress of etcd's watches is told before the events that it covers.
+    ProgressBeforeEvents,
+    /// A checkpoint leaves out leases, which are in no change.
+    LeaseNotSaved,
     /// An expiry ends a session that the log has renewed since.
     ExpiryWithoutGeneration,
     /// A leader acknowledges renewals without proof that it still leads.

@@ -190,6 +190,8 @@ pub struct Txn<'a> {
     token_before: Revision,
     /// See [`Txn::cost`].
     cost: usize,
+    /// It takes a revision even if all that it wrote came and went.
+    pub(crate) has_told_revision: bool,
 }
 
 /// So many bytes of values cost as much as a key.
@@ -210,6 +212,7 @@ impl<'a> Txn<'a> {
             numbers: 0,
             token_before,
             cost: 0,
+            has_told_revision: false,
         }
     }
 
@@ -439,11 +442,11 @@ impl<'a> Txn<'a> {
                 self.delete(&session::key(id), Cause::Command);
             }
         }
-        let Self { state, mut events, .. } = self;
+        let Self { state, mut events, has_told_revision, .. } = self;
         events.retain(|event| {
             (event.record.is_some() || event.previous.is_some()) && !state.leases.takes(event)
         });
-        if !events.is_empty() {
+        if !events.is_empty() || has_told_revision {
             // Exactly as large as it must be, for it stays.
             state.advance(events.drain(..).collect());
         }

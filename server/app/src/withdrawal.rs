@@ -138,10 +138,12 @@ async fn take_back(app: App, caller: Caller, undo: Undo, grace: Duration) {
     }
     // Several requests of one call are each abandoned, so their key only leaves word that one was.
     let word = (matches!(undo, Undo::Abandon(..)) && caller.idempotency.is_some()).then_some(Action::Noop);
+    // A retry of etcd's is not known as one: what it has got meanwhile, a late withdrawal would take from it.
+    let tries_for = if matches!(undo, Undo::Etcd(_)) { Duration::ZERO } else { TRIES_FOR };
     for action in word.into_iter().chain(undo.actions()) {
         let caller = if matches!(action, Action::Claim(_)) { caller.unconditional() } else { caller.clone() };
         while app.propose(caller.clone().until(app.deadline()), action.clone()).await.is_err() {
-            if begun.elapsed() > TRIES_FOR {
+            if begun.elapsed() >= tries_for {
                 return tracing::warn!(
                     "a claim of a caller that went away could not be withdrawn; it ends with its session"
                 );

@@ -6,7 +6,12 @@ use tonic::Code::FailedPrecondition;
 
 use crate::call::{Answer, Call};
 use crate::errors;
+use crate::wire::cluster::AuthStatusResponse;
 use crate::wire::{Bare, Nothing};
+
+pub async fn status(call: Call, _: Nothing) -> Answer<AuthStatusResponse> {
+    Ok(AuthStatusResponse { header: call.header_now(), revision: 1 })
+}
 
 /// It is off, and its lists are empty.
 pub async fn nothing(call: Call, _: Nothing) -> Answer<Bare> {

@@ -32,7 +32,13 @@ impl Dialect {
             Self::Json if bytes.trim_ascii().is_empty() => Ok(M::default()),
             Self::Json => {
                 let value = serde_json::from_slice(&bytes).map_err(|error| error.to_string());
-                value.and_then(|value| M::read(&value, &[])).map_err(Status::invalid_argument)
+                let message =
+                    value.and_then(|value| M::read(&value, &[])).map_err(Status::invalid_argument)?;
+                if message.encoded_len() > MESSAGE_BYTES {
+                    Err(errors::too_long(message.encoded_len()))
+                } else {
+                    Ok(message)
+                }
             }
         }
     }

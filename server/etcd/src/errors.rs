@@ -7,6 +7,8 @@ use http::StatusCode;
 use tonic::Code as Grpc;
 use tonic::Status;
 
+use crate::call::MESSAGE_BYTES;
+
 pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 pub const NO_LEASE: &str = "etcdserver: requested lease not found";
 
@@ -21,6 +23,13 @@ pub fn invalid(text: &str) -> Status {
 
 pub fn no_leader() -> Status {
     etcd(Grpc::Unavailable, "no leader")
+}
+
+/// A message of so many bytes is over the limit.
+pub fn too_long(bytes: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message larger than max ({bytes} vs. {MESSAGE_BYTES})"
+    ))
 }
 
 /// What is not there, and what to do instead.

@@ -68,12 +68,8 @@ impl StreamingService<Bytes> for Service {
 
 /// A message over the limit, as gRPC's other servers refuse it.
 fn too_large(status: Status) -> Status {
-    match status.code() {
-        Code::OutOfRange => {
-            Status::resource_exhausted(format!("grpc: received message larger than max ({MESSAGE_BYTES})"))
-        }
-        _ => status,
-    }
+    let bytes = status.message().split(' ').find_map(|word| word.parse().ok());
+    bytes.filter(|_| status.code() == Code::OutOfRange).map_or(status, errors::too_long)
 }
 
 /// Messages as they are.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use coracle_api::Code;
 use coracle_app::Fault;
 use coracle_app::etcd::lease::is_gone;
-use coracle_app::etcd::line::{self, Observer, Place};
+use coracle_app::etcd::line::{self, Observer, Place, Turn};
 use coracle_store::{Key, Record, Revision, Value};
 use futures::{Stream, stream};
 use tonic::Status;
@@ -24,16 +24,16 @@ fn status(fault: &Fault) -> Status {
     }
 }
 
-async fn wait(call: &mut Call, request: &LineRequest, value: &[u8]) -> Answer<(Place, Revision)> {
+async fn wait(call: &mut Call, request: &LineRequest, value: Option<Value>) -> Answer<Turn> {
     kv::writable(request)?;
     call.leave_place();
-    let waited = line::wait(&call.app, call.caller(), &request.name, kv::lease(request.lease), value.into());
+    let waited = line::wait(&call.app, call.caller(), &request.name, kv::lease(request.lease), value);
     waited.await.map_err(|fault| status(&fault))
 }
 
 pub async fn lock(mut call: Call, request: LineRequest) -> Answer<LockResponse> {
-    let (place, revision) = wait(&mut call, &request, &[]).await?;
-    Ok(LockResponse { header: call.header(revision), key: Bytes::copy_from_slice(place.key.name()) })
+    let Turn { place, came, .. } = wait(&mut call, &request, None).await?;
+    Ok(LockResponse { header: call.header(came), key: Bytes::copy_from_slice(place.key.name()) })
 }
 
 pub async fn unlock(call: Call, request: UnlockRequest) -> Answer<Bare> {
@@ -45,14 +45,15 @@ fn key(name: &[u8]) -> Answer<Key> {
 }
 
 pub async fn campaign(mut call: Call, request: LineRequest) -> Answer<CampaignResponse> {
-    let (Place { key, created, lease }, revision) = wait(&mut call, &request, &request.value).await?;
+    let Turn { place: Place { key, created, lease }, asked, .. } =
+        wait(&mut call, &request, Some(request.value[..].into())).await?;
     let leader = LeaderKey {
         name: request.name,
         key: Bytes::copy_from_slice(key.name()),
         rev: created.0.cast_signed(),
         lease: lease.map_or(0, |lease| lease.0.cast_signed()),
     };
-    Ok(CampaignResponse { header: call.header(revision), leader: Some(leader) })
+    Ok(CampaignResponse { header: call.header(asked), leader: Some(leader) })
 }
 
 async fn change(call: &Call, request: &ProclaimRequest, value: Option<Value>) -> Answer<(bool, Bare)> {

@@ -90,7 +90,7 @@ methods! {
     "/etcdserverpb.Maintenance/MoveLeader" "/v3/maintenance/transfer-leadership" once cluster::move_leader;
     "/etcdserverpb.Maintenance/Downgrade" "/v3/maintenance/downgrade" once maintenance::downgrade;
     "/grpc.health.v1.Health/Check" "" once maintenance::check;
-    "/etcdserverpb.Auth/AuthStatus" "/v3/auth/status" once auth::nothing;
+    "/etcdserverpb.Auth/AuthStatus" "/v3/auth/status" once auth::status;
     "/etcdserverpb.Auth/AuthDisable" "/v3/auth/disable" once auth::nothing;
     "/etcdserverpb.Auth/AuthEnable" "/v3/auth/enable" once auth::enable;
     "/etcdserverpb.Auth/Authenticate" "/v3/auth/authenticate" once auth::authenticate;

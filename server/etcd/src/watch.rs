@@ -126,8 +126,9 @@ impl Open {
                 self.unsent.push_back(self.answer(id.unwrap_or(NO_WATCH), revision))
             }
             Told::Compacted { id, oldest } => {
-                self.unsent
-                    .push_back(WatchResponse { compact_revision: oldest.0.cast_signed(), ..self.end(id) });
+                // No revision in its header: a client that went on from there would miss what lies between.
+                let ended = WatchResponse { canceled: true, ..self.answer(id, Revision(0)) };
+                self.unsent.push_back(WatchResponse { compact_revision: oldest.0.cast_signed(), ..ended });
             }
             Told::Events { id, events, revision } => {
                 let form = self.forms.get(&id).copied().unwrap_or_default();

@@ -7,7 +7,9 @@ mod past;
 use std::sync::Arc;
 
 use coracle_raft::types::{self, EntryPayload, Membership};
-use coracle_store::{Action, Change, Command, Level, Operation, Reply, Revision, Store, Timestamp};
+use coracle_store::{
+    Action, Change, Command, Level, Operation, Reply, Revision, SessionId, Store, Timestamp, session,
+};
 
 use crate::story::{self, Time};
 use crate::verdict::{Verdict, ensure};
@@ -40,6 +42,8 @@ pub struct Entry {
     pub level: Level,
     pub revision: Revision,
     pub compacted: Revision,
+    /// The leases that live, which are in no change and no hash.
+    pub leases: Vec<SessionId>,
     hash: u128,
     payload: EntryPayload,
 }
@@ -79,7 +83,8 @@ impl Ledger {
                 first.reply
             );
             ensure!(
-                (store.hash(), store.revision(), store.now()) == (first.hash, first.revision, first.time),
+                (store.hash(), store.revision(), store.now()) == (first.hash, first.revision, first.time)
+                    && leases(store) == first.leases,
                 "C2",
                 "",
                 "entry {index} leaves another state at {node} than it did at {at:?}: {command:?}"
@@ -110,6 +115,7 @@ impl Ledger {
             level: store.level(),
             revision: store.revision(),
             compacted: store.compact_revision(),
+            leases: leases(store),
             hash: store.hash(),
             payload: entry.payload.clone(),
         });
@@ -129,4 +135,9 @@ impl Ledger {
     pub fn changes(&self) -> impl Iterator<Item = (&Entry, &Change)> {
         self.entries.iter().filter_map(|entry| Some((entry, entry.change.as_deref()?)))
     }
+}
+
+fn leases(store: &Store) -> Vec<SessionId> {
+    let is_lease = |id: &SessionId| store.get(&session::key(*id)).is_some_and(|row| row.mod_revision.0 == 0);
+    store.sessions().map(|session| session.id).filter(is_lease).collect()
 }

@@ -9,6 +9,7 @@ mod barriers;
 mod claims;
 mod counters;
 mod elections;
+mod etcd;
 mod groups;
 mod keys;
 mod latches;
@@ -48,6 +49,7 @@ pub const ALL: &[Load] = loads! {
     watches,
     sessions,
     services,
+    etcd,
 
     // Claims and meetings.
     locks,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::LONGEST_TTL;
 use crate::command::{OpenSession, Principal};
+use crate::flaw::Flaw;
 use crate::ids::{Key, Millis, Revision, SessionId};
 use crate::limits::TTL_MS;
 use crate::mvcc::{self, Keys};
@@ -58,7 +59,7 @@ impl Leases {
         if !event.record.as_ref().or(event.previous.as_ref()).is_some_and(|record| is_lease(record)) {
             return false;
         }
-        self.unsaved.insert(event.key.clone());
+        self.unsaved.extend((!Flaw::LeaseNotSaved.is_on()).then(|| event.key.clone()));
         if self.recent.len() == RECENT {
             self.recent.pop_front();
         }

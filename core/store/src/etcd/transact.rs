@@ -115,7 +115,8 @@ fn take(txn: &mut Txn<'_>, way: Way<'_>, room: &mut Room) -> Result<Transacted, 
             Chosen::Delete(keys, answers) => delete(txn, keys, answers, room)?,
             Chosen::Nested(way) => Stepped::Nested(take(txn, way, room)?),
         };
-        steps.push((if txn.cost() > 0 { txn.revision() } else { txn.view().revision() }, stepped));
+        txn.has_told_revision = txn.cost() > 0;
+        steps.push((if txn.has_told_revision { txn.revision() } else { txn.view().revision() }, stepped));
     }
     Ok(Transacted { succeeded: way.succeeded, steps })
 }

@@ -3,6 +3,7 @@
 use coracle_store::{Delta, Row, RowSource};
 
 mod commands;
+mod etcd;
 mod golden;
 mod model;
 mod properties;

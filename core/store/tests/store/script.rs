@@ -383,6 +383,7 @@ impl Script {
             record.as_ref().map(|record| format!(" previous=({})", self.record(record))).unwrap_or_default()
         };
         match outcome {
+            Outcome::Etcd(_) => unreachable!("no script speaks etcd"),
             Outcome::None => "ok".into(),
             Outcome::Put(put) => {
                 let session = put.session.map(|id| format!(" session={}", self.who(id))).unwrap_or_default();

@@ -50,7 +50,19 @@ fn only_if(key: &Key, than: Target, step: Step) -> Transaction {
     Transaction { compares, ..Transaction::of(step) }
 }
 
-/// Get into a line, and wait for the turn. Who stops waiting leaves it. Answers the revision that shows the turn.
+/// A turn that has come.
+#[derive(Debug, Clone)]
+pub struct Turn {
+    pub place: Place,
+    /// Behind the entry that asked for it.
+    pub asked: Revision,
+    /// That shows it.
+    pub came: Revision,
+}
+
+/// Get into a line, and wait for the turn. A lease that is in it keeps its place, and gets the value if there is one.
+///
+/// Who stops waiting leaves the line. Who is sent away by a node that stops does not: it asks again elsewhere.
 ///
 /// # Errors
 /// The lease has ended; `claim_ended` if the place was lost meanwhile; or the node stops.
@@ -59,8 +71,8 @@ pub async fn wait(
     caller: Caller,
     name: &[u8],
     lease: Option<SessionId>,
-    value: Value,
-) -> Result<(Place, Revision), Fault> {
+    value: Option<Value>,
+) -> Result<Turn, Fault> {
     let _waiting = app.park()?;
     let lease = match lease {
         Some(lease) => lease,
@@ -71,30 +83,42 @@ pub async fn wait(
     let own = format!("/{sign}{:x}", lease.0.cast_signed().unsigned_abs());
     let key = Key::new(Family::KV, name).within(&[own.as_bytes()]);
     // A task of its own: only its answer says what to take back, also if nobody waits for it any more.
-    let entered = world::spawn(enter(app.clone(), caller, key, value, lease)).await;
-    let (place, entered, mut withdrawal) = entered.map_err(|error| Fault::odd(&error))??;
-    app.catch_up(entered).await.map_err(Fault::after_entry)?;
-    let revision = turn(app, name, &place).await?;
+    let entered = world::spawn(enter(app.clone(), caller, (key, oldest(name)), value, lease)).await;
+    let (place, asked, mut withdrawal) = entered.map_err(|error| Fault::odd(&error))??;
+    let came = async {
+        app.catch_up(asked).await?;
+        turn(app, name, &place).await
+    }
+    .await;
     withdrawal.settle();
-    Ok((place, revision))
+    Ok(Turn { came: came.map_err(Fault::after_entry)?, place, asked })
 }
 
-/// The key is written also if it is there. So a retry makes it its own, and the first request takes nothing back.
 async fn enter(
     app: App,
     caller: Caller,
-    key: Key,
-    value: Value,
+    (key, oldest): (Key, Query),
+    value: Option<Value>,
     lease: SessionId,
 ) -> Result<(Place, Revision, Withdrawal), Fault> {
     let keys = Keys::One(key.clone());
-    let then = vec![put(&key, value, Some(lease)), Step::Range(Query::of(keys.clone()))];
-    let (done, revision) =
-        kv::transact(&app, caller.clone(), Transaction { then, ..Transaction::default() }, false).await?;
-    let Some((_, Stepped::Range(found))) = done.steps.last() else { return Err(Fault::odd(&done)) };
-    let created = found.items.first().map_or(revision, |(_, record)| record.create_revision);
-    let undo = only_if(&key, Target::Modified(revision.0.cast_signed()), Step::Delete(keys, false));
-    let withdrawal = Withdrawal::new(&app, caller.unconditional(), Some(Undo::Etcd(undo)));
+    let write = put(&key, value.clone().unwrap_or_else(|| Vec::new().into()), Some(lease));
+    let mut entry = only_if(&key, Target::Created(0), write.clone());
+    let differs =
+        |value| Compare { keys: keys.clone(), is: Comparison::NotEqual, than: Target::Value(value) };
+    let renew = value.map(|value| Transaction { compares: vec![differs(value)], ..Transaction::of(write) });
+    let looks =
+        [Query::of(keys.clone()), oldest].map(|query| Step::Range(Query { without_values: true, ..query }));
+    entry.otherwise = looks.into_iter().chain(renew.map(Step::Nested)).collect();
+    let (done, revision) = kv::transact(&app, caller.clone(), entry, false).await?;
+    let created = |step: usize| match done.steps.get(step) {
+        Some((_, Stepped::Range(found))) => found.items.first().map(|(_, record)| record.create_revision),
+        _ => None,
+    };
+    // What its lease had already is not this request's to give back.
+    let (had_turn, created) = (!done.succeeded && created(0) == created(1), created(0).unwrap_or(revision));
+    let undo = only_if(&key, Target::Created(created.0.cast_signed()), Step::Delete(keys, false));
+    let withdrawal = Withdrawal::new(&app, caller.unconditional(), (!had_turn).then_some(Undo::Etcd(undo)));
     Ok((Place { key, created, lease: Some(lease) }, revision, withdrawal))
 }
 

@@ -12,7 +12,7 @@ use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
 use coracle_store::etcd::Keys;
-use coracle_store::{Event, Revision, Selection};
+use coracle_store::{Event, Flaw, Revision, Selection};
 use futures::task::AtomicWaker;
 use tokio::time::Instant;
 
@@ -216,7 +216,7 @@ impl Watches {
     fn go_round(&mut self) -> Option<Told> {
         let mut round = self.round.take()?;
         let Round { revision, is_for_all, .. } = round;
-        let Some(&id) = round.left.last() else {
+        let Some(&id) = round.left.last().filter(|_| !Flaw::ProgressBeforeEvents.is_on()) else {
             return (is_for_all && !self.watchers.is_empty())
                 .then_some(Told::Progress { id: None, revision });
         };

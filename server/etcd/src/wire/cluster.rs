@@ -64,6 +64,10 @@ messages! {
         3 compact_revision: i64 = [int64];
         4 hash_revision: i64 = [int64];
     }
+    AuthStatusResponse {
+        1 header: Option<Header> = [message, optional];
+        3 revision "authRevision": u64 = [uint64];
+    }
     HealthResponse {
         1 status: i32 = [int32] (UNKNOWN SERVING NOT_SERVING);
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coracle_api::Code;
-use coracle_store::{Cause, Millis, SessionId, session};
+use coracle_store::{Action, Cause, Millis, SessionId, session};
 use tokio::time::sleep;
 
 use crate::client::{Call, Told};
@@ -145,6 +145,11 @@ impl<'a> Lease<'a> {
 
     fn end(&self) -> Option<(Time, Cause)> {
         let (ledger, key) = (self.scene.ledger(), session::key(self.session));
+        if let Some(last) = ledger.entries.iter().rposition(|entry| entry.leases.contains(&self.session)) {
+            let end = ledger.entries.get(last + 1)?;
+            let has_expired = matches!(end.command.as_ref()?.action, Action::Expire(_));
+            return Some((end.at, if has_expired { Cause::SessionExpired } else { Cause::SessionClosed }));
+        }
         let (at, last) = ledger.entries.iter().rev().find_map(|entry| {
             Some((entry.at, entry.change.as_ref()?.events.iter().find(|event| event.key == key)?))
         })?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use coracle_store::command::OnExpire;
 use coracle_store::{Cause, Family, Session, session};
 
+use crate::load::etcd::is_leased;
 use crate::scene::Scene;
 use crate::story::Time;
 use crate::verdict::{Verdict, ensure};
@@ -37,7 +38,7 @@ pub fn check(scene: &Scene) -> Verdict {
                 ended.insert(id, session.on_expire);
             }
         }
-        for event in &change.events {
+        for event in change.events.iter().filter(|event| !is_leased(&event.key)) {
             let (key, owner) = (&event.key, owners.remove(&event.key));
             if key.family() == Family::KV && event.cause != Cause::Command {
                 let done = if event.record.is_some() { OnExpire::Release } else { OnExpire::Delete };

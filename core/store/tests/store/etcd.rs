@@ -1,0 +1,399 @@
+//! etcd's rules beside a model that copies all keys for each revision, through checkpoints that fail and restarts.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use coracle_store::command::{Comparison, Expiry, UpdateSession};
+use coracle_store::etcd::{
+    ANSWER_BYTES, Ask, Compare, FARTHEST, Keys, Put, Query, Sort, Step, Stepped, Target, Transaction,
+};
+use coracle_store::limits::CHANGE_BYTES;
+use coracle_store::program::NoProgram;
+use coracle_store::{
+    Action, Command, Delta, Key, Level, Loader, Millis, Operation, Outcome, Principal, Record, Refusal,
+    Reply, Revision, SessionId, Store, Table, Timestamp,
+};
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+
+use crate::rows_of;
+use crate::runs::runs;
+use crate::words::kv;
+
+/// A store, and the rows of its checkpoint.
+struct Node {
+    store: Store,
+    rows: BTreeMap<(Table, Vec<u8>), Vec<u8>>,
+    failed: Option<Delta>,
+    now: u64,
+}
+
+impl Node {
+    fn new() -> Self {
+        let mut node = Self {
+            store: Store::new(Box::new(NoProgram), Level::FIVE),
+            rows: BTreeMap::new(),
+            failed: None,
+            now: 0,
+        };
+        node.ask(Ask::Leap(Revision(1)));
+        node
+    }
+
+    fn act(&mut self, action: Action) -> Reply {
+        self.now += 1;
+        let command =
+            Command { principal: Principal("ann".into()), idempotency: None, guards: Vec::new(), action };
+        self.store.apply(Timestamp(self.now), &command.encode())
+    }
+
+    fn ask(&mut self, ask: Ask) -> Reply {
+        self.act(Action::Etcd(ask))
+    }
+
+    fn step(&mut self, step: Step) -> Reply {
+        self.ask(Ask::Transact(Transaction::of(step)))
+    }
+
+    fn fail_a_checkpoint(&mut self) {
+        let delta = self.store.take_delta();
+        self.failed = Some(match self.failed.take() {
+            Some(earlier) => delta.after(earlier),
+            None => delta,
+        });
+    }
+
+    fn restart(&mut self) {
+        self.fail_a_checkpoint();
+        for row in rows_of(&self.failed.take().unwrap()) {
+            match row.value {
+                Some(value) => self.rows.insert((row.table, row.key), value),
+                None => self.rows.remove(&(row.table, row.key)),
+            };
+        }
+        let mut loader = Loader::new(Box::new(NoProgram));
+        self.rows.iter().for_each(|((table, key), value)| loader.row(*table, key, value).unwrap());
+        let loaded = loader.finish().unwrap();
+        assert!(loaded.rows() == self.store.rows());
+        self.store = loaded;
+    }
+}
+
+fn put(key: &str, value: &[u8], lease: Option<SessionId>) -> Step {
+    Step::Put(Put {
+        key: kv(key),
+        value: Some(value.into()),
+        lease,
+        keeps_lease: false,
+        answers_previous: false,
+    })
+}
+
+fn everything() -> Keys {
+    Keys::Range(kv("\0"), None)
+}
+
+/// Value, created, modified, version, lease.
+type Item = (Vec<u8>, u64, u64, u64, Option<SessionId>);
+type Items = BTreeMap<Key, Item>;
+
+fn item((key, record): &(Key, Record)) -> (Key, Item) {
+    let Record { value, create_revision, mod_revision, version, session, .. } = record;
+    (key.clone(), (value.to_vec(), create_revision.0, mod_revision.0, *version, *session))
+}
+
+fn within(items: &Items, keys: &Keys) -> Vec<(Key, Item)> {
+    items.clone().into_iter().filter(|(key, _)| keys.selection().contains(key)).collect()
+}
+
+/// What a step has found, the nested ones in a row.
+#[derive(Debug, PartialEq)]
+enum Seen {
+    Branch(bool),
+    Items(Vec<(Key, Item)>, u64, bool),
+}
+
+fn seen(done: &coracle_store::etcd::Transacted, all: &mut Vec<Seen>) {
+    all.push(Seen::Branch(done.succeeded));
+    for (_, stepped) in &done.steps {
+        match stepped {
+            Stepped::Range(found) => {
+                all.push(Seen::Items(found.items.iter().map(item).collect(), found.count, found.more))
+            }
+            Stepped::Put(previous) => all.push(Seen::Items(previous.iter().map(item).collect(), 0, false)),
+            Stepped::Delete(count, previous) => {
+                all.push(Seen::Items(previous.iter().map(item).collect(), *count, false))
+            }
+            Stepped::Nested(done) => seen(done, all),
+        }
+    }
+}
+
+struct Model {
+    /// By revision.
+    past: Vec<Items>,
+    leases: BTreeSet<SessionId>,
+    floor: u64,
+    /// Also if the key went again.
+    has_put: Cell<bool>,
+}
+
+impl Model {
+    fn revision(&self) -> u64 {
+        self.past.len() as u64 - 1
+    }
+
+    fn now(&self) -> &Items {
+        self.past.last().unwrap()
+    }
+
+    fn holds(&self, Compare { keys, is, than }: &Compare) -> bool {
+        let mut items: Vec<Item> = within(self.now(), keys).into_iter().map(|(_, item)| item).collect();
+        if items.is_empty() {
+            if matches!(than, Target::Value(_)) {
+                return false;
+            }
+            items.push(Item::default());
+        }
+        items.iter().all(|(value, created, modified, version, lease)| {
+            let order = match than {
+                Target::Version(than) => version.cast_signed().cmp(than),
+                Target::Created(than) => created.cast_signed().cmp(than),
+                Target::Modified(than) => modified.cast_signed().cmp(than),
+                Target::Lease(than) => lease.map_or(0, |id| id.0.cast_signed()).cmp(than),
+                Target::Value(than) => value[..].cmp(than),
+            };
+            [order.is_eq(), order.is_ne(), order.is_lt(), order.is_gt()][*is as usize]
+        })
+    }
+
+    fn range(&self, query: &Query, now: &Items) -> Option<Seen> {
+        let items = match query.at {
+            None => now,
+            Some(at) => self.past.get(usize::try_from(at.0).unwrap()).filter(|_| at.0 >= self.floor)?,
+        };
+        let mut items = within(items, &query.keys);
+        let count = items.len() as u64;
+        items.retain(|(_, item)| {
+            query.modified.is_none_or(|(least, most)| (least..=most).contains(&item.2.cast_signed()))
+        });
+        items.sort_by(|(key, one), (other_key, other)| {
+            let by = [
+                key.cmp(other_key),
+                one.3.cmp(&other.3),
+                one.1.cmp(&other.1),
+                one.2.cmp(&other.2),
+                one.0.cmp(&other.0),
+            ];
+            if query.descending { by[query.sort as usize].reverse() } else { by[query.sort as usize] }
+        });
+        let limit = query.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap());
+        let more = limit > 0 && items.len() > limit;
+        items.truncate(limit);
+        Some(Seen::Items(items, count, more))
+    }
+
+    /// `None`: it is refused.
+    fn transact(&self, transaction: &Transaction, now: &mut Items, all: &mut Vec<Seen>) -> Option<()> {
+        let (succeeded, next) = (transaction.compares.iter().all(|it| self.holds(it)), self.revision() + 1);
+        all.push(Seen::Branch(succeeded));
+        for step in if succeeded { &transaction.then } else { &transaction.otherwise } {
+            match step {
+                Step::Range(query) => all.push(self.range(query, now)?),
+                Step::Put(Put { key, value, lease, .. }) => {
+                    if lease.is_some_and(|id| !self.leases.contains(&id))
+                        || value.is_none() && !self.now().contains_key(key)
+                    {
+                        return None;
+                    }
+                    let before = now.get(key).cloned();
+                    let value = value.as_ref().map(|it| it.to_vec()).or_else(|| Some(before.clone()?.0))?;
+                    let (created, version) =
+                        before.as_ref().map_or((next, 1), |it| (it.1, it.3 + u64::from(it.2 != next)));
+                    self.has_put.set(true);
+                    now.insert(key.clone(), (value, created, next, version, *lease));
+                    all.push(Seen::Items(before.map(|it| (key.clone(), it)).into_iter().collect(), 0, false));
+                }
+                Step::Delete(keys, _) => {
+                    let gone = within(now, keys);
+                    now.retain(|key, _| !keys.selection().contains(key));
+                    all.push(Seen::Items(gone.clone(), gone.len() as u64, false));
+                }
+                Step::Nested(nested) => self.transact(nested, now, all)?,
+            }
+        }
+        Some(())
+    }
+
+    fn ask(&mut self, ask: &Ask) -> Option<Vec<Seen>> {
+        let (mut now, mut all) = (self.now().clone(), Vec::new());
+        self.has_put.set(false);
+        match ask {
+            Ask::Transact(transaction) => self.transact(transaction, &mut now, &mut all)?,
+            Ask::Grant(id, _) => self.leases.insert(*id).then_some(())?,
+            Ask::Revoke(id) => self.leases.remove(id).then(|| now.retain(|_, item| item.4 != Some(*id)))?,
+            Ask::Compact(to) => (self.floor < to.0 && to.0 <= self.revision()).then(|| self.floor = to.0)?,
+            Ask::Leap(_) => unreachable!("it has a test of its own"),
+        }
+        if now != *self.now() || self.has_put.take() {
+            self.past.push(now);
+        }
+        Some(all)
+    }
+}
+
+fn any_lease() -> impl Strategy<Value = SessionId> {
+    prop::sample::select(vec![1, 2, u64::MAX]).prop_map(SessionId)
+}
+
+fn any_key() -> impl Strategy<Value = Key> {
+    "[a-f]".prop_map(|name| kv(&name))
+}
+
+fn any_keys() -> impl Strategy<Value = Keys> {
+    prop_oneof![
+        any_key().prop_map(Keys::One),
+        (any_key(), option::of(any_key())).prop_map(|(a, b)| Keys::Range(a, b))
+    ]
+}
+
+fn any_transaction(step: impl Strategy<Value = Step> + Clone) -> impl Strategy<Value = Transaction> {
+    let than = prop_oneof![
+        (0..3_i64).prop_map(Target::Version),
+        (0..9_i64).prop_map(Target::Created),
+        (0..9_i64).prop_map(Target::Modified),
+        (-1..3_i64).prop_map(Target::Lease),
+        "[xy]".prop_map(|value| Target::Value(value.as_bytes().into())),
+    ];
+    let is = prop::sample::select(vec![
+        Comparison::Equal,
+        Comparison::NotEqual,
+        Comparison::Less,
+        Comparison::Greater,
+    ]);
+    let compare = (any_keys(), is, than).prop_map(|(keys, is, than)| Compare { keys, is, than });
+    (vec(compare, 0..2), vec(step.clone(), 0..4), vec(step, 0..3))
+        .prop_map(|(compares, then, otherwise)| Transaction { compares, then, otherwise })
+}
+
+fn any_ask() -> impl Strategy<Value = Ask> {
+    let sort =
+        prop::sample::select(vec![Sort::Key, Sort::Version, Sort::Created, Sort::Modified, Sort::Value]);
+    let (at, modified) = (option::weighted(0.2, 1..12_u64), option::weighted(0.2, (0..6_i64, 3..20_i64)));
+    let range = (any_keys(), at, option::of(0..3_u64), sort, any::<bool>(), modified).prop_map(
+        |(keys, at, limit, sort, descending, modified)| {
+            Step::Range(Query { at: at.map(Revision), limit, sort, descending, modified, ..Query::of(keys) })
+        },
+    );
+    let put = (any_key(), option::weighted(0.9, "[xyz]"), option::weighted(0.3, any_lease())).prop_map(
+        |(key, value, lease)| {
+            let value = value.map(|value| value.as_bytes().into());
+            Step::Put(Put { key, value, lease, keeps_lease: false, answers_previous: true })
+        },
+    );
+    let plain =
+        prop_oneof![3 => range, 6 => put, 1 => any_keys().prop_map(|keys| Step::Delete(keys, true))].boxed();
+    let step = prop_oneof![5 => plain.clone(), 1 => any_transaction(plain).prop_map(Step::Nested)].boxed();
+    prop_oneof![
+        12 => any_transaction(step).prop_map(Ask::Transact),
+        3 => any_lease().prop_map(|id| Ask::Grant(id, Millis(5_000))),
+        1 => any_lease().prop_map(Ask::Revoke),
+        1 => (1..12_u64).prop_map(|to| Ask::Compact(Revision(to))),
+    ]
+}
+
+proptest! {
+    #![proptest_config(runs(60))]
+
+    #[test]
+    fn answers_and_revisions_are_those_of_the_model(asks in vec((any_ask(), 0..6_u8), 1..50)) {
+        let (mut node, mut model) = (Node::new(), Model { past: vec![Items::new(); 2], leases: BTreeSet::new(), floor: 0, has_put: Cell::default() });
+        for (ask, then) in asks {
+            let (expected, reply) = (model.ask(&ask), node.ask(ask.clone()));
+            let answered = reply.result.as_ref().ok().map(|outcome| {
+                let mut all = Vec::new();
+                if let Outcome::Etcd(done) = outcome {
+                    seen(done, &mut all);
+                }
+                all
+            });
+            prop_assert_eq!((answered, reply.revision.0), (expected, model.revision()), "{:?}", ask);
+            match then {
+                0 => node.restart(),
+                1 | 2 => node.fail_a_checkpoint(),
+                _ => {}
+            }
+            prop_assert_eq!(node.store.sessions().map(|it| it.id).collect::<BTreeSet<_>>(), model.leases.clone());
+        }
+    }
+}
+
+#[test]
+fn nothing_of_a_lease_takes_a_revision_or_changes_the_hash() {
+    let (mut node, id) = (Node::new(), SessionId(7));
+    let before = (node.store.revision(), node.store.hash());
+    node.ask(Ask::Grant(id, Millis(2_000))).result.unwrap();
+    let update = UpdateSession { id, progress: Some(5), note: None, meta: None };
+    node.act(Action::One(Operation::UpdateSession(update))).result.unwrap();
+    let generation = node.store.session(id).unwrap().generation;
+    node.act(Action::Doubt(vec![Expiry { session: id, generation }], Vec::new()));
+    node.restart();
+    assert!(node.store.session(id).is_some_and(|it| it.suspect.is_some() && it.progress == Some(5)));
+    assert_eq!(
+        node.act(Action::Expire(vec![Expiry { session: id, generation }])).result,
+        Ok(Outcome::Expired(1))
+    );
+    assert_eq!((node.store.revision(), node.store.hash()), before);
+}
+
+#[test]
+fn the_expiry_of_a_lease_spares_the_next_one_with_its_id() {
+    let (mut node, id) = (Node::new(), SessionId(7));
+    node.ask(Ask::Grant(id, Millis(2_000)));
+    let late = Expiry { session: id, generation: node.store.session(id).unwrap().generation };
+    node.ask(Ask::Revoke(id));
+    node.ask(Ask::Grant(id, Millis(2_000)));
+    assert_eq!(node.act(Action::Expire(vec![late])).result, Ok(Outcome::Expired(0)));
+    let (count, news) = node.store.leases_after(1);
+    assert_eq!((count, news.unwrap().collect()), (3, vec![(id, false), (id, true)]));
+}
+
+#[test]
+fn a_leap_only_raises_the_revision_and_ends_the_history() {
+    let mut node = Node::new();
+    assert_eq!(node.store.changes_after(Revision(0)).unwrap().count(), 1, "one step is an empty change");
+    node.step(put("a", b"1", None));
+    node.restart();
+    node.step(put("a", b"2", None));
+    assert_eq!([2, 1_000, 999].map(|to| node.ask(Ask::Leap(Revision(to))).revision.0), [3, 1_000, 1_000]);
+    assert!(node.ask(Ask::Leap(FARTHEST.next())).result.is_err());
+    assert_eq!(node.step(put("b", b"1", None)).revision, Revision(1_001));
+    node.restart();
+    assert_eq!(node.store.etcd_view(Some(Revision(3))).err(), Some(Refusal::Compacted(Revision(1_000))));
+}
+
+#[test]
+fn a_huge_delete_is_one_revision_whose_change_and_answer_are_not_kept() {
+    let (mut node, value) = (Node::new(), vec![0xff; 1 << 20]);
+    let count = (CHANGE_BYTES >> 20) as u64 + 1;
+    for number in 0..count {
+        node.step(put(&number.to_string(), &value, None));
+    }
+    let refused = node.step(Step::Delete(everything(), true));
+    assert_eq!(
+        (refused.result, refused.revision.0),
+        (Err(Refusal::LongAnswer(ANSWER_BYTES as u64)), count + 1)
+    );
+    assert_eq!(node.step(Step::Delete(everything(), false)).revision.0, count + 2);
+    assert_eq!((node.store.key_count(), node.store.compact_revision().0), (0, count + 2));
+    node.restart();
+}
+
+#[test]
+fn below_its_level_and_beyond_the_keys_nothing_is_done() {
+    let mut node = Node { store: Store::new(Box::new(NoProgram), Level::FOUR), ..Node::new() };
+    assert_eq!(node.step(put("a", b"1", None)).result, Err(Refusal::Malformed));
+    let sessions = Keys::Range(coracle_store::session::key(SessionId(0)), None);
+    assert_eq!(Node::new().step(Step::Delete(sessions, false)).result, Err(Refusal::Malformed));
+}

@@ -1,0 +1,202 @@
+//! Programs of etcd: leases with keys, a lock, ranges, compaction, and watches that share a stream.
+
+mod watching;
+
+use std::time::Duration;
+
+use coracle_app::App;
+use coracle_app::etcd::{kv, lease, line};
+use coracle_app::refusal::session_expired;
+use coracle_store::etcd::{Ask, Keys, Put, Query, Step, Transaction};
+use coracle_store::{Action, Family, Key, Millis, Record, Revision, Selection, SessionId};
+use futures::future::try_join4;
+use tokio::time::sleep;
+
+use super::asking::{patience, rest_or_rush};
+use super::keys::Folder;
+use super::sessions::{Lease, Rules};
+use crate::client::{Client, Told};
+use crate::scene::Scene;
+use crate::verdict::{Verdict, Violation, ensure};
+
+const SUBJECT: &str = "etcd/";
+const FOLDER: Folder = Folder("etcd/keys/");
+const LOCK: &str = "etcd/lock";
+const RULES: Rules = Rules { early: "S1", late: "S2", over: "S4" };
+/// Who has had its turn for so long in a whole cluster has been told.
+const PROMPT: Duration = Duration::from_secs(1);
+
+/// Whether it is a key of this load, whose sessions are in no change.
+pub fn is_leased(key: &Key) -> bool {
+    key.family() == Family::KV && key.name().starts_with(SUBJECT.as_bytes())
+}
+
+fn all() -> Keys {
+    Keys::Range(Key::new(Family::KV, b"etcd/"), Some(Key::new(Family::KV, b"etcd0")))
+}
+
+pub async fn run(scene: Scene) -> Verdict {
+    let owners = scene.judges("tenant", 2..=4, async |client| own(&scene, &client).await);
+    let readers = scene.judges("ranger", 1..=2, async |client| read(&scene, &client).await);
+    let watchers = scene.judges("informer", 1..=2, async |client| watching::watch(&scene, &client).await);
+    let (owned, ..) = try_join4(owners, readers, watchers, compact(&scene)).await?;
+    for lease in owned.iter().flatten() {
+        lease.ends_in_time().await?;
+    }
+    leases_have_their_keys(&scene)
+}
+
+/// A grant takes no revision, and no key outlives its lease (S3).
+fn leases_have_their_keys(scene: &Scene) -> Verdict {
+    let ledger = scene.ledger();
+    for pair in ledger.entries.windows(2).filter(|pair| pair[0].leases != pair[1].leases) {
+        let (before, entry) = (&pair[0], &pair[1]);
+        if matches!(entry.command.as_ref().map(|it| &it.action), Some(Action::Etcd(Ask::Grant(..)))) {
+            ensure!(entry.revision == before.revision, "C4", SUBJECT, "a grant takes a revision: {entry:?}");
+            continue;
+        }
+        for (key, record) in ledger.records(&all().selection(), entry.revision) {
+            let lives = record.session.is_none_or(|id| entry.leases.contains(&id));
+            ensure!(lives, "S3", SUBJECT, "{key:?} outlives its lease: {entry:?}");
+        }
+        scene.count("etcd: a lease ended");
+    }
+    Ok(())
+}
+
+/// One lease after the other.
+async fn own<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
+    let (dice, mut leases) = (&client.dice, Vec::new());
+    while scene.goes_on() {
+        dice.rest(0..=300).await;
+        let (id, ttl) = (SessionId(dice.any().max(1)), Millis(dice.pick(&[2000, 3000])));
+        let grant = async move |app, caller| lease::grant(&app, caller, Some(id), ttl).await;
+        let call = client.call(SUBJECT, format!("grant {id}"), patience(dice), grant).await;
+        if call.yes().is_none() {
+            continue;
+        }
+        let mut lease = Lease::new(scene, RULES, SUBJECT, id, ttl, call.asked + Duration::from_millis(ttl.0));
+        while scene.goes_on() && !lease.is_over && dice.chance(0.92) {
+            dice.rest(0..=200).await;
+            match dice.draw(0..16) {
+                0 => {
+                    lease.may_be_ended = true;
+                    let revoke = async move |app, caller| lease::revoke(&app, caller, id).await;
+                    lease.answered(
+                        &client.call(SUBJECT, format!("revoke {id}"), patience(dice), revoke).await,
+                    )?;
+                }
+                1..=5 => put(client, &mut lease).await?,
+                6..=9 => lock(client, &mut lease).await?,
+                turn => {
+                    if turn == 10 {
+                        sleep(lease.last_moment(dice)).await;
+                    }
+                    let renew = async move |app, caller| {
+                        lease::renew(&app, &caller, id).await?.ok_or_else(|| session_expired(id))
+                    };
+                    lease
+                        .renewed(&client.call(SUBJECT, format!("renew {id}"), patience(dice), renew).await)?;
+                }
+            }
+        }
+        leases.push(lease);
+    }
+    Ok(leases)
+}
+
+/// The node that has answered a write shows it at once, also without a round.
+async fn put(client: &Client, lease: &mut Lease<'_>) -> Verdict {
+    let (key, value) = (FOLDER.any_key(&client.dice), Some(client.key().key.as_bytes().into()));
+    let what = format!("put {key:?}");
+    let put = Put { key, value, lease: Some(lease.session), keeps_lease: false, answers_previous: false };
+    let request = async move |app: App, caller: coracle_app::Caller| {
+        let (_, written) = kv::transact(&app, caller.clone(), Transaction::of(Step::Put(put)), false).await?;
+        Ok((written, kv::range(&app, &caller, &Query::of(all()), true).await.ok().map(|(_, shown)| shown)))
+    };
+    let call = client.call(SUBJECT, what, patience(&client.dice), request).await;
+    if let Some((written, Some(shown))) = call.yes() {
+        ensure!(shown >= written, "C11", SUBJECT, "a node has written {written}, and then shows {shown}");
+    }
+    lease.answered(&call)
+}
+
+/// Who is told that it has the lock is the oldest in the line (L1), and who is that is told (L8).
+async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
+    let (scene, id, dice) = (lease.scene, lease.session, &client.dice);
+    let oldest = |at| {
+        let line = scene.ledger().records(&Selection::Prefix(format!("k{LOCK}/").into()), at);
+        line.into_iter().min_by_key(|(_, record)| record.create_revision)
+    };
+    let wait = async move |app, caller| line::wait(&app, caller, LOCK.as_bytes(), Some(id), None).await;
+    let call = client.call(SUBJECT, format!("lock as {id}"), dice.millis(1..=3000), wait).await;
+    let Some(line::Turn { place, came: at, .. }) = call.yes().cloned() else {
+        let since = call.answered.saturating_sub(PROMPT);
+        let had_turn = |time| {
+            let at = scene.ledger().revision_before(time);
+            oldest(at).is_some_and(|(_, record)| record.session == Some(id))
+        };
+        let is_late = matches!(call.told, Told::Unknown)
+            && since > call.asked
+            && scene.was_quiet(call.asked, call.answered);
+        ensure!(
+            !(is_late && had_turn(since) && had_turn(call.answered)),
+            "L8",
+            SUBJECT,
+            "{id} is not told its turn"
+        );
+        return Ok(());
+    };
+    let first = oldest(at).map(|(key, record)| (key, record.create_revision));
+    ensure!(
+        first == Some((place.key.clone(), place.created)),
+        "L1",
+        SUBJECT,
+        "{place:?} is told its turn at {at}: {first:?}"
+    );
+    scene.count(if at > place.created { "etcd: locked after a wait" } else { "etcd: locked" });
+    dice.rest(0..=300).await;
+    let unlock = async move |app, caller| line::change(&app, caller, &place, None).await;
+    client.call(SUBJECT, format!("unlock as {id}"), patience(dice), unlock).await;
+    Ok(())
+}
+
+/// A range is as new as all that was done before (C3), and is the keys of its revision (C4).
+async fn read(scene: &Scene, client: &Client) -> Verdict {
+    while scene.goes_on() {
+        rest_or_rush(&client.dice, 500).await;
+        let newest = scene.ledger().revision_before(crate::story::now());
+        let at = client
+            .dice
+            .chance(0.3)
+            .then(|| Revision(newest.0.saturating_sub(client.dice.draw(0..20)).max(1)));
+        let query = Query { at, ..Query::of(all()) };
+        let range = async move |app, caller| kv::range(&app, &caller, &query, false).await;
+        let call = client.call(SUBJECT, format!("range at {at:?}"), patience(&client.dice), range).await;
+        let Some((found, revision)) = call.yes() else { continue };
+        ensure!(*revision >= newest, "C3", SUBJECT, "revision {revision} is shown, and {newest} is owed");
+        let real = scene.ledger().records(&all().selection(), at.unwrap_or(*revision));
+        let real: Vec<_> = real.into_iter().map(|(key, record)| (key, Record::clone(&record))).collect();
+        ensure!(found.items == real, "C4", SUBJECT, "{found:?} is shown for {real:?}");
+        scene.count("etcd: ranges");
+    }
+    Ok(())
+}
+
+async fn compact(scene: &Scene) -> Verdict {
+    let client = scene.client("kube");
+    while scene.goes_on() {
+        client.dice.rest(500..=5000).await;
+        let floor = Revision(scene.ledger().revision().0.saturating_sub(client.dice.pick(&[0, 3, 30])));
+        let compact = async move |app, caller| kv::compact(&app, caller, floor).await;
+        if client
+            .call(SUBJECT, format!("compact {floor}"), patience(&client.dice), compact)
+            .await
+            .yes()
+            .is_some()
+        {
+            scene.count("etcd: compacted");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,119 @@
+//! Watches on one stream that go on at another node: each event once and in order, progress behind what it covers.
+
+use std::time::Duration;
+
+use coracle_app::etcd::watch::{Told, Wanted, Watches};
+use coracle_app::{App, Caller};
+use coracle_store::etcd::{Ask, Keys};
+use coracle_store::{Action, Event, Revision};
+use tokio::time::{interval, timeout};
+
+use super::{FOLDER, SUBJECT, all};
+use crate::client::{Client, Out};
+use crate::scene::Scene;
+use crate::verdict::{Verdict, ensure};
+
+/// A watch as its client knows it.
+struct Known {
+    keys: Keys,
+    /// It has been told all up to here.
+    after: Revision,
+}
+
+pub async fn watch(scene: &Scene, client: &Client) -> Verdict {
+    let dice = &client.dice;
+    let mut known = [all(), Keys::One(FOLDER.any_key(dice))].map(|keys| Known { keys, after: Revision(0) });
+    while scene.goes_on() {
+        dice.rest(0..=1500).await;
+        let (asks, together, pause) = (dice.millis(20..=500), dice.pick(&[0, 1 << 20]), dice.millis(0..=30));
+        let wanted = known.each_ref().map(|Known { keys, after }| Wanted {
+            from: Some(after.next()),
+            progress: true,
+            together,
+            ..Wanted::all_of(keys)
+        });
+        let request = async move |app: App, caller: Caller, out: Out<Told>| {
+            let mut watches = Watches::open(&app, Some(Duration::from_millis(700)))?.with_leader(true);
+            for (id, wanted) in (0..).zip(wanted) {
+                watches.add(&caller, id, wanted).await?;
+            }
+            let mut asks = interval(asks);
+            asks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            loop {
+                tokio::select! {
+                    biased;
+                    _ = asks.tick() => watches.ask_progress(),
+                    told = watches.next() => out.say(told?),
+                }
+                tokio::time::sleep(pause).await;
+            }
+        };
+        let (mut stream, mut ended) = (client.stream(SUBJECT, "watch", request), [false; 2]);
+        let follow = async {
+            while let Some(Ok(told)) = stream.next().await {
+                judge(scene, &mut known, &mut ended, &told)?;
+            }
+            Ok(())
+        };
+        timeout(dice.millis(100..=4000), follow).await.unwrap_or(Ok(()))?;
+    }
+    Ok(())
+}
+
+fn judge(scene: &Scene, known: &mut [Known; 2], ended: &mut [bool; 2], told: &Told) -> Verdict {
+    let place = |id: i64| usize::try_from(id).expect("0 or 1");
+    match told {
+        Told::Events { id, events, revision } => {
+            scene.count("etcd: events");
+            known[place(*id)].is_told(scene, "W1", events, *revision)
+        }
+        Told::Progress { id, revision } => {
+            scene.count("etcd: progress");
+            let mut meant = (0..2).filter(|at| !ended[*at] && id.is_none_or(|id| place(id) == *at));
+            meant.try_for_each(|at| known[at].is_told(scene, "W6", &[], *revision))
+        }
+        Told::Compacted { id, oldest } => {
+            let (ledger, watch) = (scene.ledger(), &mut known[place(*id)]);
+            let floors = ledger.entries.iter().filter_map(|entry| match entry.command.as_ref()?.action {
+                Action::Etcd(Ask::Compact(floor)) if entry.reply.result.is_ok() => Some(floor),
+                _ => None,
+            });
+            let real = floors.fold(ledger.compacted().next(), Revision::max);
+            let after = watch.after;
+            ensure!(
+                after.next() < *oldest && *oldest <= real,
+                "W4",
+                SUBJECT,
+                "{told:?} behind {after}, of {real}"
+            );
+            (watch.after, ended[place(*id)]) = (Revision(oldest.0 - 1), true);
+            scene.count("etcd: a watch compacted");
+            Ok(())
+        }
+    }
+}
+
+impl Known {
+    fn is_told(
+        &mut self,
+        scene: &Scene,
+        rule: &'static str,
+        events: &[(Revision, Event)],
+        upto: Revision,
+    ) -> Verdict {
+        let (ledger, selection, after) = (scene.ledger(), self.keys.selection(), self.after);
+        let changes = ledger.touching(&selection, after).map(|(_, change)| change);
+        let real: Vec<_> = (changes.take_while(|change| change.revision <= upto))
+            .flat_map(|change| change.events.iter().map(|event| (change.revision, event.clone())))
+            .filter(|(_, event)| selection.contains(&event.key))
+            .collect();
+        ensure!(
+            upto >= after && events == real,
+            rule,
+            SUBJECT,
+            "from {after} to {upto}: {events:?} for {real:?}"
+        );
+        self.after = upto;
+        Ok(())
+    }
+}
