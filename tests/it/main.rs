@@ -16,6 +16,7 @@ mod disk_full;
 mod disk_room;
 mod effects;
 mod elections_crash;
+mod etcd;
 mod events;
 mod formats;
 mod idempotency;

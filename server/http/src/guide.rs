@@ -26,6 +26,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
         &[
             "START",
             "COMING_FROM",
+            "ETCD",
             "INSTALLING",
             "OPERATING",
             "SIZING",

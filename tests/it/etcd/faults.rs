@@ -1,0 +1,91 @@
+//! Leases, lines and members while nodes are killed and stopped.
+
+use coracle_tests::cluster::Cluster;
+use coracle_tests::http::Http;
+use coracle_tests::node::Node;
+use coracle_tests::wait::{self, PATIENCE};
+use serde_json::{Value, json};
+use tokio::task::JoinHandle;
+
+use super::{b64, has_keys, put, refused, v3, watch};
+
+fn lock(http: &Http, lease: i64) -> JoinHandle<Value> {
+    let call = http.post("/v3/lock/lock", json!({"name": b64("l"), "lease": lease}).to_string());
+    tokio::spawn(async move { call.patience(4 * PATIENCE).send().await.unwrap().json() })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_ends_the_lease_of_a_holder_and_the_next_has_the_lock() {
+    let mut cluster = Cluster::start(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let http = cluster.nodes[follower].http().clone();
+    v3(&http, "lease/grant", json!({"ID": 2, "TTL": 600})).await;
+    v3(&http, "lease/grant", json!({"ID": 1, "TTL": 10})).await;
+    assert_eq!(lock(&http, 1).await.unwrap()["key"], b64("l/1"));
+    let next = lock(&http, 2);
+    has_keys(&http, "l/", "l0", 2).await;
+    cluster.nodes[leader].kill9();
+    assert_eq!(next.await.unwrap()["key"], b64("l/2"));
+    assert_eq!(v3(&http, "lease/timetolive", json!({"ID": 1})).await["TTL"], "-1");
+    let renewed = |id: i64| v3(&http, "lease/keepalive", json!({"ID": id}));
+    assert_eq!((&renewed(1).await["result"]["TTL"], &renewed(2).await["result"]["TTL"]), (&Value::Null, &json!("600")));
+    cluster.nodes[leader].restart().await;
+    cluster.converged().await;
+    assert_eq!(v3(cluster.nodes[leader].http(), "lease/leases", json!({})).await["leases"], json!([{"ID": "2"}]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_hangs_up_leaves_the_line_and_who_is_sent_away_keeps_its_place() {
+    let mut cluster = Cluster::start(3).await;
+    let stopping = cluster.follower().await;
+    let (there, other) = (cluster.nodes[stopping].http().clone(), cluster.nodes[(stopping + 1) % 3].http().clone());
+    for id in 1..=3 {
+        v3(&other, "lease/grant", json!({"ID": id, "TTL": 600})).await;
+    }
+    lock(&other, 1).await.unwrap();
+    let hangs_up = lock(&there, 2);
+    has_keys(&other, "l/", "l0", 2).await;
+    hangs_up.abort();
+    has_keys(&other, "l/", "l0", 1).await;
+
+    let (sent_away, mut frames) = (lock(&there, 3), watch(&there, &[json!({"create_request": {"key": b64("x")}})]).await);
+    has_keys(&other, "l/", "l0", 2).await;
+    cluster.nodes[stopping].terminate().await;
+    assert_eq!(sent_away.await.unwrap()["message"], "etcdserver: server stopped");
+    assert_eq!(frames.next().await.unwrap()["error"]["code"], 14);
+    has_keys(&other, "l/", "l0", 2).await;
+    let again = lock(&other, 3);
+    v3(&other, "lock/unlock", json!({"key": b64("l/1")})).await;
+    assert_eq!(again.await.unwrap()["key"], b64("l/3"));
+}
+
+/// A follower answers a write before it has applied it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_shows_what_it_has_answered() {
+    let mut cluster = Cluster::start(3).await;
+    let follower = cluster.follower().await;
+    let http = cluster.nodes[follower].http();
+    for round in 0..50 {
+        put(http, "k", &round.to_string(), 0).await;
+        let found = v3(http, "kv/range", json!({"key": b64("k"), "serializable": true})).await;
+        assert_eq!(found["kvs"][0]["value"], b64(&round.to_string()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_announced_by_its_address_joins_under_its_own_name() {
+    let cluster = Cluster::start(1).await;
+    let (http, url) = (cluster.nodes[0].http(), cluster.nodes[0].url());
+    let mut new = Node::new("late", cluster.folder()).with(&["--join", &url]);
+    let urls = json!({"peerURLs": [format!("http://{}", new.peer_address())]});
+    let added = v3(http, "cluster/member/add", urls.clone()).await["member"].clone();
+    assert_eq!((&added["name"], &added["isLearner"]), (&Value::Null, &json!(true)));
+    assert_eq!(refused(http, "cluster/member/add", urls, 400).await, "etcdserver: Peer URLs already exists");
+    new.restart().await;
+    wait::until("its vote", PATIENCE, || async {
+        let member = &v3(http, "cluster/member/list", json!({})).await["members"][1];
+        anyhow::ensure!(member["ID"] == added["ID"] && member["name"] == "late" && member["isLearner"].is_null(), "{member}");
+        Ok(())
+    })
+    .await;
+}

@@ -1,0 +1,57 @@
+//! Version 3 of etcd as far as Rust alone can ask it. `tests/etcd` has its real programs, and compares answers with etcd's.
+
+mod door;
+mod faults;
+mod one_state;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use coracle_tests::http::{Frames, Http};
+use coracle_tests::wait::{self, PATIENCE};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+fn b64(text: &str) -> String {
+    STANDARD.encode(text)
+}
+
+/// One call that succeeds.
+async fn v3(http: &Http, path: &str, body: Value) -> Value {
+    http.post(&format!("/v3/{path}"), body.to_string()).patience(PATIENCE).expect(200).await.json()
+}
+
+/// The text of the error of one that does not.
+async fn refused(http: &Http, path: &str, body: Value, status: u16) -> String {
+    let reply = http.post(&format!("/v3/{path}"), body.to_string()).send().await.unwrap();
+    assert_eq!(reply.status, status, "{reply:?}");
+    assert_eq!(reply.member("error"), reply.member("message"));
+    reply.member("message")
+}
+
+/// Answers the revision.
+async fn put(http: &Http, key: &str, value: &str, lease: i64) -> u64 {
+    number(&v3(http, "kv/put", json!({"key": b64(key), "value": b64(value), "lease": lease})).await["header"]["revision"])
+}
+
+/// A zero is left out.
+fn number(text: &Value) -> u64 {
+    text.as_str().map_or(0, |text| text.parse().unwrap())
+}
+
+async fn has_keys(http: &Http, start: &str, end: &str, count: u64) {
+    let range = json!({"key": b64(start), "range_end": b64(end), "count_only": true}).to_string();
+    wait::until("the number of keys", PATIENCE, || async {
+        let reply = http.post("/v3/kv/range", range.clone()).send().await?;
+        anyhow::ensure!(reply.status == 200 && number(&reply.json()["count"]) == count, "{reply:?}");
+        Ok(())
+    })
+    .await;
+}
+
+/// A stream with these requests, behind its first answer.
+async fn watch(http: &Http, requests: &[Value]) -> Frames {
+    let body: String = requests.iter().map(Value::to_string).collect();
+    let mut frames = http.stream_of(Method::POST, "/v3/watch", body).await.unwrap();
+    assert_eq!(frames.next().await.unwrap()["result"]["created"], true);
+    frames
+}
