@@ -10,7 +10,8 @@ use super::{b64, refused, v3};
 /// One call of gRPC: the status if the head has one, and the first message.
 async fn grpc(http: &Http, method: &str, message: &[u8]) -> (String, Vec<u8>) {
     let framed = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat();
-    let call = http.post(&format!("/etcdserverpb.{method}"), framed).header("content-type", "application/grpc");
+    let call =
+        http.post(&format!("/etcdserverpb.{method}"), framed).header("content-type", "application/grpc");
     let reply = call.expect(200).await;
     (reply.header("grpc-status").to_owned(), reply.body.get(5..).unwrap_or_default().to_vec())
 }
@@ -27,11 +28,16 @@ async fn both_ports_speak_grpc_under_any_name_and_json_under_their_own() {
     // A key with revisions 2 and 2, version 1 and its value; then the count.
     let item = b"\x12\x0f\x0a\x01k\x10\x02\x18\x02\x20\x01\x2a\x04blue\x20\x01";
     assert!(grpc(&own, "KV/Range", b"\x0a\x01k").await.1.ends_with(item));
-    for (method, message, status) in [("KV/Range", &b""[..], "3"), ("KV/Range", b"\x0a\x7f", "13"), ("KV/Sort", b"", "12")] {
+    for (method, message, status) in
+        [("KV/Range", &b""[..], "3"), ("KV/Range", b"\x0a\x7f", "13"), ("KV/Sort", b"", "12")]
+    {
         assert_eq!(grpc(&own, method, message).await.0, status, "{method}");
     }
     named.post("/v3/kv/range", "{}").expect(421).await;
-    own.post("/v3/kv/put", "{}").header("origin", "http://another.example").refused(403, "cross_origin_denied").await;
+    own.post("/v3/kv/put", "{}")
+        .header("origin", "http://another.example")
+        .refused(403, "cross_origin_denied")
+        .await;
     assert_eq!(own.get("/health").expect(200).await.member("health"), "true");
     assert_eq!(own.get("/version").expect(200).await.member("etcdserver"), "3.7.0");
     let metrics = own.get("/metrics").expect(200).await.text();
@@ -57,7 +63,12 @@ async fn what_is_wrong_is_named_and_changes_nothing() {
         ("kv/range", json!({"key": key, "sort_order": "UP"}), 400, "one of NONE, ASCEND, DESCEND"),
         ("kv/txn", json!({"failure": [put, {"request_txn": {"success": [put]}}]}), 400, "duplicate key"),
         ("kv/txn", json!({"success": [put, {"request_delete_range": {"key": key}}]}), 400, "duplicate key"),
-        ("kv/txn", json!({"success": vec![json!({"request_range": {"key": key}}); 129]}), 400, "too many operations"),
+        (
+            "kv/txn",
+            json!({"success": vec![json!({"request_range": {"key": key}}); 129]}),
+            400,
+            "too many operations",
+        ),
         ("lease/grant", json!({"TTL": 9_000_000_001_u64}), 400, "too large lease TTL"),
         ("lock/lock", json!({"name": key, "lease": 9}), 500, "requested lease not found"),
         ("election/leader", json!({"name": key}), 500, "election: no leader"),

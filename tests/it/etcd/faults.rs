@@ -28,17 +28,24 @@ async fn a_new_leader_ends_the_lease_of_a_holder_and_the_next_has_the_lock() {
     assert_eq!(next.await.unwrap()["key"], b64("l/2"));
     assert_eq!(v3(&http, "lease/timetolive", json!({"ID": 1})).await["TTL"], "-1");
     let renewed = |id: i64| v3(&http, "lease/keepalive", json!({"ID": id}));
-    assert_eq!((&renewed(1).await["result"]["TTL"], &renewed(2).await["result"]["TTL"]), (&Value::Null, &json!("600")));
+    assert_eq!(
+        (&renewed(1).await["result"]["TTL"], &renewed(2).await["result"]["TTL"]),
+        (&Value::Null, &json!("600"))
+    );
     cluster.nodes[leader].restart().await;
     cluster.converged().await;
-    assert_eq!(v3(cluster.nodes[leader].http(), "lease/leases", json!({})).await["leases"], json!([{"ID": "2"}]));
+    assert_eq!(
+        v3(cluster.nodes[leader].http(), "lease/leases", json!({})).await["leases"],
+        json!([{"ID": "2"}])
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_hangs_up_leaves_the_line_and_who_is_sent_away_keeps_its_place() {
     let mut cluster = Cluster::start(3).await;
     let stopping = cluster.follower().await;
-    let (there, other) = (cluster.nodes[stopping].http().clone(), cluster.nodes[(stopping + 1) % 3].http().clone());
+    let (there, other) =
+        (cluster.nodes[stopping].http().clone(), cluster.nodes[(stopping + 1) % 3].http().clone());
     for id in 1..=3 {
         v3(&other, "lease/grant", json!({"ID": id, "TTL": 600})).await;
     }
@@ -48,7 +55,8 @@ async fn who_hangs_up_leaves_the_line_and_who_is_sent_away_keeps_its_place() {
     hangs_up.abort();
     has_keys(&other, "l/", "l0", 1).await;
 
-    let (sent_away, mut frames) = (lock(&there, 3), watch(&there, &[json!({"create_request": {"key": b64("x")}})]).await);
+    let (sent_away, mut frames) =
+        (lock(&there, 3), watch(&there, &[json!({"create_request": {"key": b64("x")}})]).await);
     has_keys(&other, "l/", "l0", 2).await;
     cluster.nodes[stopping].terminate().await;
     assert_eq!(sent_away.await.unwrap()["message"], "etcdserver: server stopped");
@@ -84,7 +92,10 @@ async fn a_member_that_was_announced_by_its_address_joins_under_its_own_name() {
     new.restart().await;
     wait::until("its vote", PATIENCE, || async {
         let member = &v3(http, "cluster/member/list", json!({})).await["members"][1];
-        anyhow::ensure!(member["ID"] == added["ID"] && member["name"] == "late" && member["isLearner"].is_null(), "{member}");
+        anyhow::ensure!(
+            member["ID"] == added["ID"] && member["name"] == "late" && member["isLearner"].is_null(),
+            "{member}"
+        );
         Ok(())
     })
     .await;

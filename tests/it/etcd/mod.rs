@@ -30,7 +30,9 @@ async fn refused(http: &Http, path: &str, body: Value, status: u16) -> String {
 
 /// Answers the revision.
 async fn put(http: &Http, key: &str, value: &str, lease: i64) -> u64 {
-    number(&v3(http, "kv/put", json!({"key": b64(key), "value": b64(value), "lease": lease})).await["header"]["revision"])
+    number(
+        &v3(http, "kv/put", json!({"key": b64(key), "value": b64(value), "lease": lease})).await["header"]["revision"],
+    )
 }
 
 /// A zero is left out.

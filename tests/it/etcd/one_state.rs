@@ -18,20 +18,30 @@ async fn keys_and_leases_are_those_of_v1() {
     assert_eq!(http.get("/v1/kv/k").expect(200).await.text(), "blue");
     assert_eq!(ours.until("change", PATIENCE).await["revision"], 2);
     let listed = http.get("/v1/sessions").expect(200).await.json();
-    assert_eq!((&listed["items"][0]["id"], &listed["items"][0]["owner"]), (&json!("00000000000000ff"), &json!("anonymous")));
+    assert_eq!(
+        (&listed["items"][0]["id"], &listed["items"][0]["owner"]),
+        (&json!("00000000000000ff"), &json!("anonymous"))
+    );
 
     let create = json!({"create_request": {"key": b64("k"), "prev_kv": true}});
     let mut theirs = watch(http, &[create]).await;
-    let token = http.post("/v1/locks/l/acquire?session=00000000000000ff", "").expect(200).await.number("token");
+    let token =
+        http.post("/v1/locks/l/acquire?session=00000000000000ff", "").expect(200).await.number("token");
     let guard = format!("locks/l; token={token}");
     http.put("/v1/kv/k?session=00000000000000ff", "red").header("if-held", &guard).expect(200).await;
     let event = &theirs.next().await.unwrap()["result"]["events"][0];
-    assert_eq!((&event["kv"]["value"], &event["prev_kv"]["value"]), (&json!(b64("red")), &json!(b64("blue"))));
+    assert_eq!(
+        (&event["kv"]["value"], &event["prev_kv"]["value"]),
+        (&json!(b64("red")), &json!(b64("blue")))
+    );
 
     v3(http, "kv/lease/revoke", json!({"ID": "255"})).await;
     assert_eq!(theirs.next().await.unwrap()["result"]["events"][0]["type"], "DELETE");
     http.put("/v1/kv/k", "late").header("if-held", &guard).refused(412, "fence_stale").await;
-    assert_eq!(refused(http, "lease/revoke", json!({"ID": 255}), 404).await, "etcdserver: requested lease not found");
+    assert_eq!(
+        refused(http, "lease/revoke", json!({"ID": 255}), 404).await,
+        "etcdserver: requested lease not found"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,7 +75,10 @@ async fn a_watch_begins_at_the_compacted_revision_and_not_before() {
     assert_eq!(refused(http, "kv/range", json!({"key": b64("k"), "revision": 2}), 400).await, compacted);
     let from = |revision: u64| json!({"create_request": {"key": b64("k"), "start_revision": revision}});
     let ended = watch(http, &[from(2)]).await.next().await.unwrap();
-    assert_eq!((&ended["result"]["canceled"], &ended["result"]["compact_revision"]), (&json!(true), &json!("3")));
+    assert_eq!(
+        (&ended["result"]["canceled"], &ended["result"]["compact_revision"]),
+        (&json!(true), &json!("3"))
+    );
     let mut frames = watch(http, &[from(3), json!({"progress_request": {}})]).await;
     assert_eq!(frames.next().await.unwrap()["result"]["events"].as_array().unwrap().len(), 2);
     let progress = &frames.next().await.unwrap()["result"];
@@ -80,7 +93,7 @@ async fn no_compaction_ends_a_quiet_watch() {
     for value in ["a", "b", "c"] {
         put(http, "other", value, 0).await;
     }
-    http.post("/v1/cluster/compact?revision=4", "").expect(200).await;
+    http.post("/v1/maintenance/compact?revision=4", "").expect(200).await;
     put(http, "quiet", "now", 0).await;
     assert_eq!(frames.next().await.unwrap()["result"]["events"][0]["kv"]["mod_revision"], "5");
 }

@@ -1,9 +1,13 @@
 //! ① ⑦ Messages as JSON, the way of etcd's gateway: bytes in base64, 64 bits as text, enums by name, zeros left out.
 
-use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, STANDARD};
+use base64::{Engine, alphabet};
 use bytes::Bytes;
 use serde_json::{Map, Value};
+
+/// As lenient as etcd's.
+const READER: GeneralPurpose =
+    GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// What a field can be. `names` are those of the values of an enum, from 0 on.
 pub trait Json: Sized {
@@ -166,7 +170,8 @@ impl Json for Bytes {
     fn read(value: &Value, _: &[&str]) -> Result<Self, String> {
         let text = value.as_str().ok_or_else(|| not("base64", value))?.replace(['\r', '\n'], "");
         let bare = if text.len() % 4 == 0 { text.trim_end_matches('=') } else { &text };
-        let decoded = STANDARD_NO_PAD.decode(bare).or_else(|_| URL_SAFE_NO_PAD.decode(bare));
+        let decoded =
+            READER.decode(bare).or_else(|_| READER.decode(bare.replace('-', "+").replace('_', "/")));
         decoded.map(Into::into).map_err(|_| not("base64", value))
     }
 
