@@ -28,6 +28,7 @@ pub mod stored;
 mod sweep;
 mod timer;
 pub mod topic;
+pub mod v2;
 
 use std::sync::Arc;
 
@@ -163,6 +164,7 @@ recipes! {
     8 Counter counter;
     9 Group group;
     10 Fence fence;
+    11 V2 v2;
 }
 
 /// An operation of one recipe, and what it can come to.

@@ -37,6 +37,8 @@ pub struct Figures {
     pub committed: u64,
     pub applied: u64,
     pub leader_changes: u64,
+    /// Time since the last of them.
+    pub leader_age: Duration,
     pub sessions_expired: u64,
     pub watchers: u64,
     pub traffic: Vec<(NodeId, Class, Traffic)>,
@@ -65,11 +67,17 @@ pub struct Since {
     /// Log index that was applied then.
     index: u64,
     answers: Mutex<BTreeMap<NodeId, Instant>>,
+    leader: Mutex<Instant>,
 }
 
 impl Since {
     pub fn new(index: u64) -> Self {
-        Self { start: Instant::now(), index, answers: Mutex::default() }
+        let start = Instant::now();
+        Self { start, index, answers: Mutex::default(), leader: Mutex::new(start) }
+    }
+
+    pub fn leader_changed(&self) {
+        *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
     pub fn answered(&self, peer: NodeId) {
@@ -105,6 +113,7 @@ impl Inner {
             committed: status.committed.max(status.applied).saturating_sub(self.shared.since.index),
             applied: status.applied.saturating_sub(self.shared.since.index),
             leader_changes: self.leader_changes.load(Ordering::Relaxed),
+            leader_age: self.shared.since.leader.lock().unwrap_or_else(PoisonError::into_inner).elapsed(),
             sessions_expired: self.sessions_expired.load(Ordering::Relaxed),
             watchers: self.shared.hub.watchers(),
             traffic: self.peers.traffic(),

@@ -44,6 +44,7 @@ pub async fn mirror(node: Arc<Inner>) {
             }
             known = server.current_leader;
             node.leader_changes.fetch_add(1, Ordering::Relaxed);
+            node.shared.since.leader_changed();
             tracing::info!(leader = known, term = server.vote.leader_id.term, "leader changed");
         }
         node.shared.follow(server.current_leader);

@@ -23,6 +23,7 @@ use crate::lines::Lines;
 use crate::renewals::Renewals;
 use crate::rest::Leave;
 use crate::service::Pools;
+use crate::v2::Tally;
 
 /// See the module; clones are cheap.
 #[derive(Clone)]
@@ -47,6 +48,8 @@ pub struct Shared {
     pub streams: Bound,
     pub backups: Backups,
     pub etcd: Clients,
+    /// Calls of etcd's v2 API.
+    pub(crate) v2: Tally,
     /// Changes of members that were refused.
     pub refusals: Reminder,
     /// Spans of calls, until they are exported.
@@ -80,6 +83,7 @@ impl App {
             streams: Bound::new(config.max_streams),
             backups: Backups::default(),
             etcd: Clients::default(),
+            v2: Tally::default(),
             refusals: Reminder::default(),
             spans: Arc::default(),
             withdrawals: watch::Sender::new(()),

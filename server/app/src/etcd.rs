@@ -12,7 +12,7 @@ pub mod watch;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use coracle_store::etcd::{Ask, FIRST};
-use coracle_store::{Action, Level, Outcome, Revision, Selection};
+use coracle_store::{Action, Level, Outcome, Reply, Revision, Selection};
 
 use crate::read::Freshness;
 use crate::write::Done;
@@ -75,10 +75,14 @@ async fn begin(app: &App, caller: &Caller) -> Result<(), Fault> {
 }
 
 async fn ask(app: &App, caller: Caller, ask: Ask) -> Result<Done<Outcome>, Fault> {
+    Done::of(propose(app, caller, Action::Etcd(ask)).await?)
+}
+
+pub(crate) async fn propose(app: &App, caller: Caller, action: Action) -> Result<Reply, Fault> {
     ready(app, &caller).await?;
-    let reply = app.propose(caller, Action::Etcd(ask)).await?;
+    let reply = app.propose(caller, action).await?;
     app.etcd.told.fetch_max(reply.revision.0, Ordering::AcqRel);
-    Done::of(reply)
+    Ok(reply)
 }
 
 /// Bring this node to where a caller may look: behind all that was acknowledged anywhere, or only here if `is_local`.

@@ -43,6 +43,7 @@ pub mod service;
 pub mod session;
 pub mod topic;
 pub mod txn;
+pub mod v2;
 
 pub mod lines;
 

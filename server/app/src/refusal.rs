@@ -87,6 +87,8 @@ pub fn refused(refusal: &Refusal, revision: Revision) -> Fault {
             Ok(Program::Group(refusal)) => group::fault(&refusal),
             Ok(Program::Fence(refusal)) => fence::fault(&refusal),
             Ok(Program::Topic(refusal)) => topic::fault(&refusal),
+            // Its one caller takes them as they are.
+            Ok(Program::V2(refusal)) => Fault::odd(&refusal),
             Err(_) => Fault::new(Code::Internal, "the log answered a refusal this version does not know"),
         },
     };

@@ -1,7 +1,7 @@
 //! ① ⑦ The service Cluster, and the change of the leader.
 
 use coracle_api::Code;
-use coracle_app::{etcd, member};
+use coracle_app::{App, etcd, member};
 use coracle_raft::node::MemberStatus;
 use coracle_raft::types;
 use coracle_store::Selection;
@@ -15,8 +15,8 @@ use crate::wire::cluster::{
 use crate::wire::{Bare, Header, Nothing};
 
 /// One that was announced by its address and has not come yet has no name.
-fn shown(call: &Call, MemberStatus { id, member, voter, .. }: MemberStatus) -> Member {
-    let scheme = if call.app.config.peer_tls_cert.is_some() { "https" } else { "http" };
+pub fn shown(app: &App, MemberStatus { id, member, voter, .. }: MemberStatus) -> Member {
+    let scheme = if app.config.peer_tls_cert.is_some() { "https" } else { "http" };
     Member {
         id,
         peer_urls: vec![format!("{scheme}://{}", member.peer)],
@@ -28,7 +28,7 @@ fn shown(call: &Call, MemberStatus { id, member, voter, .. }: MemberStatus) -> M
 
 /// Members are of no revision.
 fn members(call: &Call) -> Members {
-    let members = member::all(&call.app).into_iter().map(|member| shown(call, member)).collect();
+    let members = member::all(&call.app).into_iter().map(|member| shown(&call.app, member)).collect();
     Members { header: call.header_now().map(|header| Header { revision: 0, ..header }), members }
 }
 

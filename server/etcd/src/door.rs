@@ -6,7 +6,7 @@ use http::header;
 
 use crate::message::{Request, Response};
 use crate::methods::{self, Method};
-use crate::{gateway, grpc, maintenance};
+use crate::{gateway, grpc, maintenance, v2};
 
 /// Where a request leads. `None` is a method that there is not.
 #[derive(Clone, Copy)]
@@ -16,6 +16,7 @@ pub struct Route(Door);
 enum Door {
     Grpc(Option<&'static Method>),
     Json(Option<&'static Method>),
+    V2(v2::Route),
     Health,
 }
 
@@ -32,6 +33,9 @@ pub fn route(request: &Request) -> Option<Route> {
     {
         return Some(Route(Door::Json(methods::by_json(rest))));
     }
+    if let Some(route) = v2::Route::of(path) {
+        return Some(Route(Door::V2(route)));
+    }
     (path == "/health").then_some(Route(Door::Health))
 }
 
@@ -42,6 +46,7 @@ impl Route {
         match self.0 {
             Door::Grpc(method) => method.map_or("", |method| method.grpc),
             Door::Json(method) => method.map_or("", |method| method.json),
+            Door::V2(route) => route.name(),
             Door::Health => "/health",
         }
     }
@@ -57,6 +62,7 @@ impl Route {
         match self.0 {
             Door::Grpc(method) => grpc::answer(app, principal, method, request).await,
             Door::Json(method) => Box::pin(gateway::answer(app, principal, method, request)).await,
+            Door::V2(route) => Box::pin(route.answer(app, principal, request)).await,
             Door::Health => Box::pin(maintenance::health(&app, request.uri())).await,
         }
     }

@@ -1,4 +1,4 @@
-//! ① ⑦ The protocols of etcd: version 3 by gRPC and by JSON, from one table of methods.
+//! ① ⑦ The protocols of etcd: version 3 by gRPC and by JSON, from one table of methods, and version 2.
 //!
 //! What is routed stands in [`methods`]; what differs from etcd in `docs/ETCD.md`.
 
@@ -17,6 +17,7 @@ mod kv;
 mod lease;
 mod line;
 mod maintenance;
+mod v2;
 mod watch;
 
 pub use door::{Route, route};

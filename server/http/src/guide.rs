@@ -27,6 +27,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
             "START",
             "COMING_FROM",
             "ETCD",
+            "ETCD_V2",
             "INSTALLING",
             "OPERATING",
             "SIZING",

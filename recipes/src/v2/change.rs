@@ -1,0 +1,148 @@
+//! The rules of each change, with etcd's reasons against it in etcd's order.
+
+use coracle_store::limits::VALUE_BYTES;
+use coracle_store::{Refusal as StoreRefusal, Txn, Value};
+
+use super::{
+    Action, Compare, DEPTH, Event, Node, Operation, PATH_BYTES, Path, Reason, Refusal, Removal, Verb, Write,
+    past, tree,
+};
+use crate::bounded;
+
+/// A change that is being made.
+struct Change<'a, 'b> {
+    txn: &'a mut Txn<'b>,
+    action: Action,
+    path: Path,
+    index: u64,
+}
+
+pub(super) fn make(txn: &mut Txn<'_>, operation: Operation) -> Result<Event, StoreRefusal> {
+    let Operation { mut path, verb } = operation;
+    if path != Path::new(path.as_str()) {
+        return Err(StoreRefusal::Malformed);
+    }
+    let newest = past::index(txn.view());
+    let index = newest + 1;
+    if let Verb::Append(_) = verb {
+        path = path.child(&format!("{index:020}"));
+    }
+    bounded("key_bytes", path.as_str().len(), 0, PATH_BYTES)?;
+    bounded("key_depth", path.depth(), 0, DEPTH)?;
+    if let Verb::Set(write)
+    | Verb::Create(write)
+    | Verb::Append(write)
+    | Verb::Update(write)
+    | Verb::CompareAndSwap(write, _) = &verb
+    {
+        bounded("value_bytes", write.value.len(), 0, VALUE_BYTES)?;
+    }
+    let change = Change { txn, action: verb.action(), path, index };
+    change.make(verb).map_err(|reason| Refusal { reason, index: newest }.into())
+}
+
+/// A timer of this path has run out. It may be that of a node in a directory that is gone.
+pub(super) fn expire(txn: &mut Txn<'_>, path: Path) {
+    let is_due = |node: &Node| node.expires.is_some_and(|at| at <= txn.now());
+    if let Some(node) = tree::find(txn.view(), &path).ok().filter(is_due) {
+        let index = past::index(txn.view()) + 1;
+        Change { txn, action: Action::Expire, path, index }.remove(node);
+    }
+}
+
+impl Change<'_, '_> {
+    fn make(self, verb: Verb) -> Result<Event, Reason> {
+        if self.path.is_root() && !matches!(verb, Verb::CompareAndDelete(_)) {
+            return Err(Reason::Root);
+        }
+        let found = tree::find(self.txn.view(), &self.path);
+        match (verb, found) {
+            (Verb::Set(write), Err(Reason::NotFound(first))) if !write.is_refresh => {
+                Ok(self.create(write, &first))
+            }
+            (Verb::Create(write) | Verb::Append(write), Err(Reason::NotFound(first))) => {
+                Ok(self.create(write, &first))
+            }
+            (_, Err(reason)) => Err(reason),
+            (Verb::Create(_) | Verb::Append(_), Ok(_)) => Err(Reason::Exists(self.path)),
+            (Verb::Set(write), Ok(node)) => {
+                self.value(&node)?;
+                let (created, is_directory) = (self.index, write.is_directory);
+                Ok(self.replace(write, node, created, is_directory))
+            }
+            (Verb::Update(write), Ok(node)) => {
+                if !write.value.is_empty() {
+                    self.value(&node)?;
+                }
+                let (created, is_directory) = (node.created, node.value.is_none());
+                Ok(self.replace(write, node, created, is_directory))
+            }
+            (Verb::CompareAndSwap(write, compare), Ok(node)) => {
+                self.compare(&node, compare)?;
+                let created = node.created;
+                Ok(self.replace(write, node, created, false))
+            }
+            (Verb::CompareAndDelete(compare), Ok(node)) => {
+                self.compare(&node, compare)?;
+                Ok(self.remove(node))
+            }
+            (Verb::Delete(removal), Ok(node)) => match removal {
+                Removal::Value if node.value.is_none() => Err(Reason::IsDirectory(self.path)),
+                Removal::EmptyDirectory
+                    if node.value.is_none() && !tree::is_empty(self.txn.view(), &self.path, &node) =>
+                {
+                    Err(Reason::NotEmpty(self.path))
+                }
+                _ => Ok(self.remove(node)),
+            },
+        }
+    }
+
+    fn value<'n>(&self, node: &'n Node) -> Result<&'n Value, Reason> {
+        node.value.as_ref().ok_or_else(|| Reason::IsDirectory(self.path.clone()))
+    }
+
+    fn compare(&self, node: &Node, compare: Compare) -> Result<(), Reason> {
+        let value = self.value(node)?;
+        let values = compare.value.filter(|expected| expected != value).map(|it| (it, value.clone()));
+        let indexes = compare.modified.filter(|it| *it != node.modified).map(|it| (it, node.modified));
+        if values.is_none() && indexes.is_none() { Ok(()) } else { Err(Reason::Differs(values, indexes)) }
+    }
+
+    /// Where nothing is, from the `first` name on that is not there.
+    fn create(self, write: Write, first: &Path) -> Event {
+        let directory = Node { created: self.index, modified: self.index, expires: None, value: None };
+        for above in self.path.above().skip(first.depth() - 1) {
+            tree::put(self.txn, &above, &directory);
+        }
+        let expires = write.ttl.map(|ttl| self.txn.now().after(ttl));
+        let node = Node { expires, value: (!write.is_directory).then_some(write.value), ..directory };
+        tree::put(self.txn, &self.path, &node);
+        self.done(Some(node), None, true)
+    }
+
+    fn replace(self, write: Write, previous: Node, created: u64, is_directory: bool) -> Event {
+        let value = if write.is_refresh { previous.value.clone() } else { Some(write.value) };
+        let node = Node {
+            created,
+            modified: if is_directory { created } else { self.index },
+            expires: write.ttl.map(|ttl| self.txn.now().after(ttl)),
+            value: value.filter(|_| !is_directory),
+        };
+        tree::put(self.txn, &self.path, &node);
+        self.done(Some(node), Some(previous), !write.is_refresh)
+    }
+
+    fn remove(self, previous: Node) -> Event {
+        tree::remove(self.txn, &self.path, &previous, self.index);
+        self.done(None, Some(previous), true)
+    }
+
+    fn done(self, node: Option<Node>, previous: Option<Node>, is_told: bool) -> Event {
+        let Self { txn, action, path, index } = self;
+        let ends_directory = node.is_none() && previous.as_ref().is_some_and(|it| it.value.is_none());
+        let event = Event { action, path, ends_directory, index, time: txn.now(), node, previous };
+        past::add(txn, &event, is_told);
+        event
+    }
+}

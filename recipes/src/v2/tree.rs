@@ -1,0 +1,243 @@
+//! The nodes: a key each, under the path of its directory.
+//!
+//! A directory is removed with its own key, however much is in it. What was in it is swept by the entries that follow,
+//! and is nobody's until then: a node lives only if its directory does, and is not older than that.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coracle_store::{Cause, ContentType, Key, Record, Timestamp, Txn, View};
+use minicbor::{Decode, Encode};
+
+use super::{FAMILY, Node, Reason};
+use crate::{encoded, names, sweep, timer};
+
+/// Bytes of a path.
+pub const PATH_BYTES: usize = 4096;
+/// Names in a path.
+pub const DEPTH: usize = 128;
+
+const NODE: &[u8] = b"n";
+
+/// Names, each behind a slash: `/a/b`. That of the root is empty.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Path(#[n(0)] String);
+
+/// What a timer of the family says.
+#[derive(Encode, Decode)]
+pub(super) enum Timer {
+    #[n(0)]
+    Expiry(#[n(0)] Path),
+    #[n(1)]
+    Sweep(#[n(0)] Sweep),
+}
+
+/// What is left to be cleared away of a directory that was removed at an index.
+#[derive(Encode, Decode)]
+pub(super) struct Sweep {
+    #[n(0)]
+    directory: Path,
+    #[n(1)]
+    index: u64,
+    #[n(2)]
+    after: Option<Key>,
+}
+
+/// The first fields of a [`Node`].
+#[derive(Decode)]
+struct Life {
+    #[n(0)]
+    created: u64,
+    #[n(1)]
+    expires: Option<Timestamp>,
+}
+
+/// A node with what is listed of it, in the order of the names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tree {
+    pub path: Path,
+    pub node: Node,
+    pub children: Vec<Tree>,
+}
+
+impl Path {
+    /// As a file system reads it: empty names and `.` say nothing, `..` goes up.
+    #[must_use]
+    pub fn new(text: &str) -> Self {
+        let mut path = String::with_capacity(text.len() + 1);
+        for name in text.split('/') {
+            match name {
+                "" | "." => {}
+                ".." => path.truncate(path.rfind('/').unwrap_or(0)),
+                name => path.extend(["/", name]),
+            }
+        }
+        Self(path)
+    }
+
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    #[must_use]
+    pub fn is_root(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    #[must_use]
+    pub fn depth(&self) -> usize {
+        self.0.matches('/').count()
+    }
+
+    /// The directories above it from the top down, but for the root.
+    pub(super) fn above(&self) -> impl Iterator<Item = Self> {
+        self.0.match_indices('/').skip(1).map(|(end, _)| Self(self.0[..end].to_owned()))
+    }
+
+    pub(super) fn child(&self, name: &str) -> Self {
+        Self(format!("{}/{name}", self.0))
+    }
+
+    pub(super) fn key(&self) -> Key {
+        let (directory, name) = self.0.split_at(self.0.rfind('/').map_or(0, |slash| slash + 1));
+        Key::new(FAMILY, NODE).within(&[&names::closed(directory), name.as_bytes()])
+    }
+
+    /// What the keys in this directory begin with; if `recursive`, those further down too.
+    pub(super) fn prefix(&self, recursive: bool) -> Key {
+        let name = if recursive { names::open } else { names::closed };
+        Key::new(FAMILY, NODE).within(&[&name(&format!("{}/", self.0))])
+    }
+
+    /// The directory and the name that a key has.
+    fn of(key: &Key) -> (Self, &str) {
+        let parts = names::split(&key.name()[NODE.len()..]);
+        let parts = parts.and_then(|(directory, name)| Some((directory, str::from_utf8(name).ok()?)));
+        let (mut directory, name) = parts.expect("only this module makes the keys of nodes");
+        directory.pop();
+        (Self(directory), name)
+    }
+}
+
+/// The node at a path.
+///
+/// # Errors
+/// Something on the way is not there, or is no directory.
+pub fn find(view: View<'_>, path: &Path) -> Result<Node, Reason> {
+    let mut found = Node::default();
+    if path.is_root() {
+        return Ok(found);
+    }
+    for above in path.above() {
+        found = match child(view, &found, &above) {
+            Some(directory) if directory.value.is_none() => directory,
+            Some(_) => return Err(Reason::NoDirectory(above)),
+            None => return Err(Reason::NotFound(above)),
+        };
+    }
+    child(view, &found, path).ok_or_else(|| Reason::NotFound(path.clone()))
+}
+
+fn child(view: View<'_>, directory: &Node, path: &Path) -> Option<Node> {
+    view.get(&path.key()).filter(|record| lives(record, directory)).map(|record| decoded(record))
+}
+
+fn lives(record: &Record, directory: &Node) -> bool {
+    decoded::<Life>(record).created >= directory.created
+}
+
+pub(super) fn is_empty(view: View<'_>, path: &Path, directory: &Node) -> bool {
+    !view.front(path.prefix(false)).any(|(_, record)| lives(record, directory))
+}
+
+/// The keys in a directory, or all beneath it, behind one of them: what a [`Tree`] is made of.
+pub fn beneath<'a>(
+    view: View<'a>,
+    path: &Path,
+    recursive: bool,
+    after: Option<&Key>,
+) -> impl Iterator<Item = (Key, Arc<Record>)> + use<'a> {
+    let prefix = path.prefix(recursive);
+    let end = Key::after_prefix(prefix.as_bytes());
+    let start = after.map_or(prefix, |after| after.within(&[&[0]]));
+    view.span(&start, end.as_ref()).map(|(key, record)| (key.clone(), record.clone()))
+}
+
+impl Tree {
+    /// Of a node and the keys [`beneath`] it. Names that begin with `_` are hidden.
+    #[must_use]
+    pub fn new(path: Path, node: Node, rows: &[(Key, Arc<Record>)]) -> Self {
+        let mut directories: BTreeMap<String, Vec<(&str, &Record)>> = BTreeMap::new();
+        for (key, record) in rows {
+            let (Path(directory), name) = Path::of(key);
+            if !name.starts_with('_') {
+                directories.entry(directory).or_default().push((name, record));
+            }
+        }
+        Self::grown(path, node, &directories)
+    }
+
+    fn grown(path: Path, node: Node, directories: &BTreeMap<String, Vec<(&str, &Record)>>) -> Self {
+        let rows = directories.get(path.as_str()).filter(|_| node.value.is_none()).into_iter().flatten();
+        let living = rows.filter(|(_, record)| lives(record, &node));
+        let children = living
+            .map(|(name, record)| Self::grown(path.child(name), decoded(record), directories))
+            .collect();
+        Self { path, node, children }
+    }
+}
+
+/// Write a node, in place of whatever has its key.
+pub(super) fn put(txn: &mut Txn<'_>, path: &Path, node: &Node) {
+    let key = path.key();
+    if let Some(life) = txn.get(&key).map(|record| decoded(record)) {
+        clear_timer(txn, path, &life);
+    }
+    if let Some(at) = node.expires {
+        timer::set(txn, at, FAMILY, &encoded(Timer::Expiry(path.clone())));
+    }
+    txn.put(key, crate::row(node), ContentType::Binary, None);
+}
+
+/// Remove a node at an index, with all that is in it.
+pub(super) fn remove(txn: &mut Txn<'_>, path: &Path, node: &Node, index: u64) {
+    delete(txn, path);
+    if node.value.is_none() {
+        sweep(txn, Sweep { directory: path.clone(), index, after: None });
+    }
+}
+
+/// Clear away a step of it. What was made there since stays.
+pub(super) fn sweep(txn: &mut Txn<'_>, mut task: Sweep) {
+    let step = sweep::step(txn);
+    let rows: Vec<_> =
+        beneath(txn.view(), &task.directory, true, task.after.as_ref()).take(step + 1).collect();
+    for (done, (key, record)) in rows.into_iter().enumerate() {
+        if done == step || timer::is_enough(txn) {
+            return sweep::go_on(txn, FAMILY, &encoded(Timer::Sweep(task)));
+        }
+        if decoded::<Life>(&record).created < task.index {
+            let (directory, name) = Path::of(&key);
+            delete(txn, &directory.child(name));
+        }
+        task.after = Some(key);
+    }
+}
+
+fn delete(txn: &mut Txn<'_>, path: &Path) {
+    if let Some(record) = txn.take(&path.key(), Cause::Command) {
+        clear_timer(txn, path, &decoded(&record));
+    }
+}
+
+fn clear_timer(txn: &mut Txn<'_>, path: &Path, life: &Life) {
+    if let Some(at) = life.expires {
+        timer::clear(txn, at, FAMILY, &encoded(Timer::Expiry(path.clone())));
+    }
+}
+
+pub(super) fn decoded<'a, T: Decode<'a, ()>>(record: &'a Record) -> T {
+    minicbor::decode(&record.value).expect("only this recipe writes its keys")
+}

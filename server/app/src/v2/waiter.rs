@@ -1,0 +1,151 @@
+//! ⑥ Waiting for the events of a path.
+//!
+//! What happened before the wait is among the events that the state keeps. What happens during it is read in the history
+//! of the store, from the change that woke it: so no flood of other events makes it miss its own.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
+
+use coracle_raft::node::Watch;
+use coracle_recipes::v2::{self, Event, Interest, Path, Reason, Refusal};
+use coracle_store::{Key, Record, Revision, Selection, Store};
+use futures::FutureExt;
+
+use super::{No, freshen};
+use crate::rest::Leave;
+use crate::{Admitted, App, Caller, Fault};
+
+/// Events of the store looked at under one hold of its lock.
+const SCAN: usize = 2048;
+
+/// What is waited for.
+#[derive(Debug)]
+pub struct Wait {
+    pub path: Path,
+    pub recursive: bool,
+    /// From this index on; without one, what happens from now on.
+    pub from: Option<u64>,
+    /// It goes on behind the first event.
+    pub is_stream: bool,
+}
+
+/// Somebody who waits. As in etcd it stays while the node is cut off.
+pub struct Waiter {
+    app: App,
+    /// The newest index when it began.
+    pub index: u64,
+    interest: Interest,
+    /// On a key that nobody writes: told only when a snapshot has replaced the state, and before the others.
+    replaced: Watch,
+    watches: Vec<Watch>,
+    /// Events that it has not been told yet.
+    found: VecDeque<Arc<Record>>,
+    /// All up to this revision is told or found.
+    after: Revision,
+    /// There is something behind that to look at.
+    is_behind: bool,
+    _place: Admitted,
+}
+
+/// Begin to wait.
+///
+/// # Errors
+/// The event of that index is forgotten; this node stops, or has no place for one more.
+pub async fn wait(app: &App, caller: &Caller, wait: Wait) -> Result<Waiter, No> {
+    let Wait { path, recursive, from, is_stream } = wait;
+    if app.is_draining() {
+        return Err(Fault::from(Leave::Draining).into());
+    }
+    let place = if is_stream { app.open_stream() } else { app.park() }?;
+    freshen(app, caller, false).await?;
+    let mut interest = Interest { path, recursive, from: from.unwrap_or_default() };
+    let replaced = app.node.watch(Selection::Key(Key::new(v2::FAMILY, &[])));
+    let watches = interest.selections().into_iter().map(|it| app.node.watch(it)).collect();
+    let (found, index, after) = app.node.read(|store| {
+        let index = v2::index(store.view());
+        interest.from = from.unwrap_or(index + 1);
+        (interest.recall(store.view()), index, store.revision())
+    });
+    let found = found.map_err(|reason| No::Refused(Refusal { reason, index }))?.into();
+    app.v2.waiters.fetch_add(1, Relaxed);
+    Ok(Waiter {
+        app: app.clone(),
+        index,
+        interest,
+        replaced,
+        watches,
+        found,
+        after,
+        is_behind: false,
+        _place: place,
+    })
+}
+
+impl Waiter {
+    /// The next event. `None`: the node stops, or what came next is forgotten. Whoever asks again is told which.
+    pub async fn next(&mut self) -> Option<Event> {
+        let app = self.app.clone();
+        loop {
+            if let Some(record) = self.found.pop_front() {
+                let event = Event::of(&record);
+                self.interest.from = event.index + 1;
+                return Some(event);
+            }
+            if self.is_behind {
+                tokio::task::yield_now().await;
+            } else {
+                let first = tokio::select! {
+                    biased;
+                    () = app.drained() => return None,
+                    first = poll_fn(|context| self.poll_first(context)) => first,
+                };
+                if self.replaced.changed().now_or_never().is_none() {
+                    self.after = self.after.max(Revision(first.0 - 1));
+                }
+            }
+            app.node.read(|store| self.look(store)).ok()?;
+        }
+    }
+
+    /// The first change that one of its watches has to tell.
+    fn poll_first(&self, context: &mut Context<'_>) -> Poll<Revision> {
+        let mut first = || {
+            let told = |watch: &Watch| match watch.poll_changed(context) {
+                Poll::Ready(revision) => Some(revision),
+                Poll::Pending => None,
+            };
+            self.watches.iter().filter_map(told).min()
+        };
+        let Some(told) = first() else { return Poll::Pending };
+        // One that was asked before may have got an older change since.
+        Poll::Ready(first().map_or(told, |other| other.min(told)))
+    }
+
+    fn look(&mut self, store: &Store) -> Result<(), Reason> {
+        if let Ok(changes) = store.changes_after(self.after) {
+            let mut seen = 0;
+            for change in changes {
+                self.found.extend(self.interest.within(change));
+                self.after = change.revision;
+                seen += change.events.len();
+                if seen >= SCAN {
+                    break;
+                }
+            }
+        } else {
+            self.found = self.interest.recall(store.view())?.into();
+            self.after = store.revision();
+        }
+        self.is_behind = self.after < store.revision();
+        Ok(())
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        self.app.v2.waiters.fetch_sub(1, Relaxed);
+    }
+}

@@ -1,0 +1,108 @@
+//! ⑦ Events and nodes as etcd writes them: its members in its order, what is empty left out.
+
+use std::borrow::Cow;
+
+use coracle_api::Instant;
+use coracle_recipes::v2::{Event, Node, Path, Tree};
+use coracle_store::Timestamp;
+use http::{HeaderName, StatusCode};
+use serde::Serialize;
+
+use crate::message::{Response, whole};
+
+pub const JSON: &str = "application/json";
+pub const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Said<'a> {
+    action: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<Shown<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prev_node: Option<Shown<'a>>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Shown<'a> {
+    #[serde(skip_serializing_if = "str::is_empty")]
+    key: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "is_default")]
+    dir: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiration: Option<Instant>,
+    #[serde(skip_serializing_if = "is_default")]
+    ttl: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    nodes: Vec<Shown<'a>>,
+    #[serde(skip_serializing_if = "is_default")]
+    modified_index: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    created_index: u64,
+}
+
+impl<'a> Said<'a> {
+    /// What was read; `now` is asked only for what runs out.
+    pub fn tree(tree: &'a Tree, now: &dyn Fn() -> Timestamp) -> Self {
+        Self { action: "get", node: Some(Shown::tree(tree, now)), prev_node: None }
+    }
+
+    /// What happened, with the ttls as they were then. Of a write that `is_terse`, only its action.
+    pub fn event(event: &'a Event, is_terse: bool) -> Self {
+        let action = event.action.word();
+        if is_terse && event.node.is_some() {
+            return Self { action, node: None, prev_node: None };
+        }
+        let shown = |node: &'a Node| Shown::node(&event.path, node, &|| event.time);
+        let gone = || Shown {
+            key: event.path.as_str(),
+            dir: event.ends_directory,
+            created_index: event.previous.as_ref().map_or(0, |previous| previous.created),
+            ..Shown::default()
+        };
+        let node = Shown { modified_index: event.index, ..event.node.as_ref().map_or_else(gone, shown) };
+        Self { action, node: Some(node), prev_node: event.previous.as_ref().map(shown) }
+    }
+}
+
+impl<'a> Shown<'a> {
+    fn node(path: &'a Path, node: &'a Node, now: &dyn Fn() -> Timestamp) -> Self {
+        Self {
+            key: path.as_str(),
+            value: node.value.as_deref().map(text),
+            dir: node.value.is_none(),
+            expiration: node.expires.map(|at| Instant::from_unix_ms(at.0)),
+            ttl: node.expires.map_or(0, |at| at.since(now()).0.div_ceil(1_000)),
+            nodes: Vec::new(),
+            modified_index: node.modified,
+            created_index: node.created,
+        }
+    }
+
+    fn tree(tree: &'a Tree, now: &dyn Fn() -> Timestamp) -> Self {
+        let nodes = tree.children.iter().map(|child| Self::tree(child, now)).collect();
+        Self { nodes, ..Self::node(&tree.path, &tree.node, now) }
+    }
+}
+
+/// JSON has no other way to say what is not UTF-8.
+pub fn text(value: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(value)
+}
+
+pub fn line(body: &impl Serialize) -> Vec<u8> {
+    let mut line = serde_json::to_vec(body).expect("texts and numbers can be written");
+    line.push(b'\n');
+    line
+}
+
+pub fn json(status: StatusCode, body: &impl Serialize) -> Response {
+    whole(status, JSON, line(body))
+}
+
+fn is_default<T: Default + PartialEq>(it: &T) -> bool {
+    *it == T::default()
+}
