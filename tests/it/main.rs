@@ -30,6 +30,7 @@ mod many;
 mod membership;
 mod mixed;
 mod monitoring;
+mod moving;
 mod network;
 mod overload;
 mod pause;

@@ -5,8 +5,8 @@ use clap_complete::Shell;
 
 use crate::connection::Connection;
 use crate::{
-    barrier, bench, cluster, counter, dashes, dev, election, events, fence, group, kv, latch, lock, queue,
-    ready, restore, semaphore, serve, service, session, snapshot, topic, txn, upkeep,
+    barrier, bench, cluster, counter, dashes, dev, election, events, fence, group, import_etcd, kv, latch,
+    lock, queue, ready, restore, semaphore, serve, service, session, snapshot, topic, txn, upkeep,
 };
 
 /// Coordination service: replicated keys, locks and sessions, driven by plain HTTP.
@@ -97,6 +97,8 @@ pub enum Command {
     /// Backups: save, verify, restore
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
+    /// Bring keys and leases over from etcd, or from a snapshot of it
+    ImportEtcd(import_etcd::Import),
     /// Whether a node takes requests; exit code 5 if not
     #[command(after_help = ready::HELP)]
     Ready,
@@ -140,7 +142,11 @@ impl Command {
 
     /// Whether it reads or waits before it changes something. Any other change is refused by a stale client in time.
     pub fn holds_or_writes(&self) -> bool {
-        self.is_service() || matches!(self, Self::Kv(kv::Kv::Edit(_) | kv::Kv::Import(_)) | Self::Bench(_))
+        self.is_service()
+            || matches!(
+                self,
+                Self::Kv(kv::Kv::Edit(_) | kv::Kv::Import(_)) | Self::Bench(_) | Self::ImportEtcd(_)
+            )
     }
 
     /// Whether it may run a command of the user's, with which it then shares the terminal.

@@ -11,7 +11,7 @@ use crate::exit::{Failure, UNAVAILABLE, code_of};
 use crate::output::{Format, Output};
 
 pub const DEFAULT_URL: &str = "http://127.0.0.1:7070";
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 // These variables are read for `serve`, too, which none of them may stop: they are judged by `Connection::settled`.
 fn any_path() -> impl TypedValueParser<Value = PathBuf> {

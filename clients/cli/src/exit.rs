@@ -28,6 +28,8 @@ pub enum Failure {
     Usage(String),
     /// Anything else, in words.
     Other(String),
+    /// Words, with a code of their own.
+    Coded(u8, String),
     /// Everything was said already.
     Exit(u8),
 }
@@ -38,7 +40,7 @@ impl Failure {
             Failure::Client(error) => code_of(error),
             Failure::Usage(_) => USAGE,
             Failure::Other(_) => ERROR,
-            Failure::Exit(code) => *code,
+            Failure::Coded(code, _) | Failure::Exit(code) => *code,
         }
     }
 
@@ -48,7 +50,7 @@ impl Failure {
             // Whoever does not read it does not want it.
             Failure::Client(Error::Shown(line)) => drop(writeln!(std::io::stdout(), "{line}")),
             Failure::Client(error) => say!("coracle: {error}"),
-            Failure::Usage(text) | Failure::Other(text) => say!("coracle: {text}"),
+            Failure::Usage(text) | Failure::Other(text) | Failure::Coded(_, text) => say!("coracle: {text}"),
             Failure::Exit(_) => {}
         }
         ExitCode::from(self.code())

@@ -32,6 +32,7 @@ mod fence;
 mod files;
 mod group;
 mod import;
+mod import_etcd;
 mod import_steps;
 mod input;
 mod kv;
@@ -127,6 +128,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                     Command::Events(events) => events::run(connection, events).await,
                     Command::Cluster(cluster) => cluster::run(connection, cluster).await,
                     Command::Snapshot(snapshot) => snapshot::run(connection, snapshot).await,
+                    Command::ImportEtcd(import) => import_etcd::run(connection, import).await,
                     Command::Ready => ready::run(connection).await,
                     Command::Recover(recover) => restore::recover(connection, recover).await,
                     Command::Compact(compact) => upkeep::compact(connection, compact).await,

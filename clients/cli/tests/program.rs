@@ -122,7 +122,8 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
         let is_many_calls =
             ["kv edit", "kv export", "queue work", "bench", "cluster health", "cluster replace"];
         let is_by_name = ["cluster remove", "cluster promote", "cluster transfer"];
-        let is_local = ["serve", "dev", "completion", "recover", "snapshot verify", "snapshot restore"];
+        let is_local =
+            ["serve", "dev", "completion", "recover", "snapshot verify", "snapshot restore", "import-etcd"];
         let has_none = is_local.contains(&&*path.join(" "));
         let has_script = [&is_many_calls[..], &is_by_name].concat().contains(&&*path.join(" "));
         let before = tried;
@@ -138,6 +139,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
             "dev" => Some(format!("coracle dev --data '{}'", txn.display())),
             "recover" => Some(format!("coracle recover --from '{0}' --data '{0}'", txn.display())),
             "snapshot restore" => Some(format!("coracle snapshot restore '{0}' --data '{0}'", txn.display())),
+            "import-etcd" => Some(format!("coracle import-etcd '{}'", txn.display())),
             "bench" => Some("coracle bench".to_owned()),
             "kv edit" => Some("coracle kv edit a".to_owned()),
             _ => None,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use bytes::Bytes;
 use coracle_api::{self as api, Event, Limits, TraceParent, Version};
 use serde::de::DeserializeOwned;
 
@@ -278,6 +279,17 @@ impl Coracle {
     pub async fn ready(&self) -> Result<String, Error> {
         let answer = self.send(Call::get("/readyz").query("verbose", "true")).await?;
         Ok(String::from_utf8_lossy(&answer.body).into_owned())
+    }
+
+    /// A call of etcd's JSON API that bears being repeated, for `coracle import-etcd`.
+    ///
+    /// # Errors
+    /// What etcd has to say is the `message` among the further members of a problem.
+    #[doc(hidden)]
+    pub async fn ask_as_of_etcd(&self, path: &str, json: Bytes, token: Option<&str>) -> Result<Bytes, Error> {
+        let call = Call::change(reqwest::Method::POST, path).body(json, "application/json");
+        let call = token.into_iter().fold(call, |call, token| call.header("authorization", token));
+        Ok(self.send(call).await?.body)
     }
 
     pub(crate) async fn send(&self, call: Call) -> Result<Answer, Error> {

@@ -19,7 +19,8 @@ use crate::store::Store;
 use crate::txn::View;
 use crate::watch::Selection;
 
-pub(crate) use lease::{Leases, is_lease};
+pub(crate) use lease::Leases;
+pub use lease::is_lease;
 pub use query::{Found, Gathering, Query, Sort};
 
 /// The revision of a store in which etcd has written nothing.

@@ -35,16 +35,21 @@ impl Default for Backups {
     }
 }
 
+impl Backups {
+    pub(crate) fn place(&self) -> Result<OwnedSemaphorePermit, Fault> {
+        self.places.clone().try_acquire_owned().map_err(|_| {
+            let detail = format!("this node has no place for another snapshot max={AT_ONCE}");
+            Fault::new(Code::TooManyStreams, detail).with("max", AT_ONCE)
+        })
+    }
+}
+
 /// A backup for a caller.
 ///
 /// # Errors
 /// This node does not get to where it may look, has no place for another, or no room for a checkpoint.
 pub async fn open(app: &App, caller: &Caller, freshness: Freshness) -> Result<Backup, Fault> {
-    let Ok(place) = app.backups.places.clone().try_acquire_owned() else {
-        let detail = format!("this node has no place for another snapshot max={AT_ONCE}");
-        return Err(Fault::new(Code::TooManyStreams, detail).with("max", AT_ONCE));
-    };
-    make(app, caller, freshness, Some(place)).await
+    make(app, caller, freshness, Some(app.backups.place()?)).await
 }
 
 /// A linearizable backup for the node itself, whose place no caller can take.

@@ -4,6 +4,7 @@
 //! without a round. A node here may answer sooner. So it remembers the newest revision that it has told, and such a call
 //! waits for that one.
 
+pub mod dump;
 pub mod kv;
 pub mod lease;
 pub mod line;

@@ -17,6 +17,7 @@ mod kv;
 mod lease;
 mod line;
 mod maintenance;
+mod snapshot;
 mod v2;
 mod watch;
 

@@ -6,7 +6,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 
 use crate::call::{Answer, Call};
-use crate::{auth, cluster, kv, lease, line, maintenance, watch};
+use crate::{auth, cluster, kv, lease, line, maintenance, snapshot, watch};
 
 /// Messages in the dialect of their call. The first error is the last of them.
 pub type Requests = BoxStream<'static, Answer<Bytes>>;
@@ -87,6 +87,7 @@ methods! {
     "/etcdserverpb.Maintenance/Defragment" "/v3/maintenance/defragment" once maintenance::defragment;
     "/etcdserverpb.Maintenance/Hash" "/v3/maintenance/hash" once maintenance::hash;
     "/etcdserverpb.Maintenance/HashKV" "/v3/maintenance/hashkv" once maintenance::hash_kv;
+    "/etcdserverpb.Maintenance/Snapshot" "/v3/maintenance/snapshot" answers snapshot::snapshot;
     "/etcdserverpb.Maintenance/MoveLeader" "/v3/maintenance/transfer-leadership" once cluster::move_leader;
     "/etcdserverpb.Maintenance/Downgrade" "/v3/maintenance/downgrade" once maintenance::downgrade;
     "/grpc.health.v1.Health/Check" "" once maintenance::check;

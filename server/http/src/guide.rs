@@ -33,6 +33,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
             "SIZING",
             "UPGRADING",
             "BACKUP",
+            "MOVING",
             "MONITORING",
             "TRACING",
         ],

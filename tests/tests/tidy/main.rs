@@ -23,13 +23,25 @@ use tree::{
 const ARROWS: &[(&str, &[&str])] = &[
     ("api", &[]),
     ("tls", &[]),
+    ("etcd-file", &[]),
     ("core/store", &[]),
     ("core/raft", &["coracle-store", "coracle-tls"]),
     ("recipes", &["coracle-store"]),
     ("server/host", &["coracle-api", "coracle-store", "coracle-raft"]),
     ("server/app", &["coracle-api", "coracle-store", "coracle-raft", "coracle-recipes", "coracle-host"]),
     ("server/http", BELOW_A_PROTOCOL),
-    ("server/etcd", BELOW_A_PROTOCOL),
+    (
+        "server/etcd",
+        &[
+            "coracle-api",
+            "coracle-store",
+            "coracle-raft",
+            "coracle-recipes",
+            "coracle-host",
+            "coracle-app",
+            "coracle-etcd-file",
+        ],
+    ),
     (
         "server/process",
         &[
@@ -45,7 +57,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("clients/rust", &["coracle-api", "coracle-tls"]),
-    ("clients/cli", &["coracle-api", "coracle-client", "coracle-server"]),
+    ("clients/cli", &["coracle-api", "coracle-client", "coracle-etcd-file", "coracle-server"]),
     ("examples", &["coracle-client"]),
     // The load generator is no client of ours: it costs the same on both sides of a comparison.
     ("bench", &[]),

@@ -21,7 +21,8 @@ use crate::txn::Txn;
 const RECENT: usize = 16_384;
 
 /// Whether it is the row of a lease.
-pub(crate) fn is_lease(record: &Record) -> bool {
+#[must_use]
+pub fn is_lease(record: &Record) -> bool {
     record.mod_revision == Revision(0)
 }
 

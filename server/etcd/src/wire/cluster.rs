@@ -1,5 +1,7 @@
 //! Messages of the services Cluster and Maintenance.
 
+use bytes::Bytes;
+
 use super::{Header, Nothing, messages};
 
 messages! {
@@ -67,6 +69,11 @@ messages! {
     AuthStatusResponse {
         1 header: Option<Header> = [message, optional];
         3 revision "authRevision": u64 = [uint64];
+    }
+    SnapshotResponse {
+        1 header: Option<Header> = [message, optional];
+        2 remaining_bytes: u64 = [uint64];
+        3 blob: Bytes = [bytes = "bytes"];
     }
     HealthResponse {
         1 status: i32 = [int32] (UNKNOWN SERVING NOT_SERVING);

@@ -1,0 +1,98 @@
+//! What an import would do: the keys of the source beside those that are here.
+
+use std::collections::BTreeMap;
+
+use coracle_etcd_file::{Contents, Entry};
+
+use super::gateway::Gateway;
+use crate::exit::Failure;
+
+/// What a node takes in one request, as etcd does unless it is told otherwise.
+pub const REQUEST_BYTES: usize = 1536 * 1024;
+
+#[derive(Default)]
+pub struct Plan {
+    /// Keys without a lease.
+    pub lasting: Vec<Put>,
+    /// By the id of their lease.
+    pub leased: BTreeMap<i64, Leased>,
+    /// The names of those among them that would replace something else.
+    pub different: Vec<Vec<u8>>,
+    /// These two are not among them.
+    pub too_large: Vec<Vec<u8>>,
+    pub lease_ended: Vec<Vec<u8>>,
+    pub only_here: usize,
+}
+
+pub struct Leased {
+    pub ttl: i64,
+    pub puts: Vec<Put>,
+}
+
+pub struct Put {
+    pub entry: Entry,
+    /// The key by that name, if there is one.
+    pub here: Option<Here>,
+}
+
+#[derive(Clone, Copy)]
+pub struct Here {
+    pub mod_revision: i64,
+    pub lease: i64,
+    pub is_same: bool,
+}
+
+impl Put {
+    pub fn bytes(&self) -> usize {
+        self.entry.key.len() + self.entry.value.len()
+    }
+
+    /// At most, in protobuf: a condition names the key again, and both have numbers and lengths.
+    pub fn request_bytes(&self) -> usize {
+        self.bytes() + self.entry.key.len() + 64
+    }
+
+    pub fn is_same_as(&self, other: &Entry) -> bool {
+        self.entry.value == other.value && self.entry.lease == other.lease
+    }
+}
+
+impl Plan {
+    pub async fn make(source: Contents, here: &Gateway, prefix: &[u8]) -> Result<Self, Failure> {
+        let leased =
+            source.leases.iter().map(|lease| (lease.id, Leased { ttl: lease.ttl, puts: Vec::new() }));
+        let mut plan = Self { leased: leased.collect(), ..Self::default() };
+        let mut puts: Vec<Put> = source.keys.into_iter().map(|entry| Put { entry, here: None }).collect();
+        let mut pages = here.pages(prefix);
+        while let Some(page) = pages.next().await? {
+            for found in page {
+                let Ok(at) = puts.binary_search_by(|put| put.entry.key.cmp(&found.key)) else {
+                    plan.only_here += 1;
+                    continue;
+                };
+                let is_same = puts[at].is_same_as(&found);
+                puts[at].here = Some(Here { mod_revision: found.mod_revision, lease: found.lease, is_same });
+            }
+        }
+        for put in puts {
+            plan.place(put);
+        }
+        Ok(plan)
+    }
+
+    fn place(&mut self, put: Put) {
+        let Entry { key, lease, .. } = &put.entry;
+        let puts = match self.leased.get_mut(lease) {
+            Some(leased) => &mut leased.puts,
+            None if *lease == 0 => &mut self.lasting,
+            None => return self.lease_ended.push(put.entry.key),
+        };
+        if put.request_bytes() > REQUEST_BYTES {
+            return self.too_large.push(put.entry.key);
+        }
+        if put.here.is_some_and(|here| !here.is_same) {
+            self.different.push(key.clone());
+        }
+        puts.push(put);
+    }
+}

@@ -1,0 +1,85 @@
+//! The answers of etcd's JSON API, as far as an import reads them: bytes are base64, numbers are strings, and what is zero
+//! or empty is left out.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use coracle_etcd_file::Entry;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+
+/// The members of all of them. Every answer has a header, by which it is known from any other JSON.
+#[derive(Deserialize)]
+pub struct Answer {
+    pub header: Header,
+    #[serde(default)]
+    pub kvs: Vec<KeyValue>,
+    #[serde(default)]
+    pub more: bool,
+    #[serde(default, deserialize_with = "number")]
+    pub count: i64,
+    #[serde(default)]
+    pub succeeded: bool,
+    #[serde(default)]
+    pub responses: Vec<Response>,
+    #[serde(default)]
+    pub leases: Vec<Listed>,
+    #[serde(default, rename = "grantedTTL", deserialize_with = "number")]
+    pub granted_ttl: i64,
+    #[serde(default)]
+    pub token: String,
+}
+
+#[derive(Deserialize)]
+pub struct Header {
+    #[serde(default, deserialize_with = "number")]
+    pub revision: i64,
+}
+
+/// Of one operation of a transaction.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Response {
+    pub response_range: Found,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Found {
+    pub kvs: Vec<KeyValue>,
+}
+
+#[derive(Deserialize)]
+pub struct Listed {
+    #[serde(rename = "ID", deserialize_with = "number")]
+    pub id: i64,
+}
+
+#[derive(Deserialize)]
+pub struct KeyValue {
+    #[serde(deserialize_with = "bytes")]
+    key: Vec<u8>,
+    #[serde(default, deserialize_with = "bytes")]
+    value: Vec<u8>,
+    #[serde(deserialize_with = "number")]
+    mod_revision: i64,
+    #[serde(default, deserialize_with = "number")]
+    lease: i64,
+}
+
+impl From<KeyValue> for Entry {
+    fn from(KeyValue { key, value, mod_revision, lease }: KeyValue) -> Self {
+        Self { key, value, mod_revision, lease, ..Self::default() }
+    }
+}
+
+pub fn base64(bytes: &[u8]) -> String {
+    BASE64_STANDARD.encode(bytes)
+}
+
+fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    BASE64_STANDARD.decode(String::deserialize(from)?).map_err(Error::custom)
+}
+
+fn number<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
+    String::deserialize(from)?.parse().map_err(Error::custom)
+}

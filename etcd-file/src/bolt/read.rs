@@ -1,0 +1,195 @@
+//! The rows of a database that nobody vouches for. No page is read twice and no two rows share a byte, so time and memory
+//! are bounded by the size of the file, whatever it says.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Seek, SeekFrom};
+
+use super::{
+    BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META_BYTES, VERSION, fnv1a,
+};
+use crate::Error;
+
+pub struct Database<'a, F> {
+    file: &'a mut F,
+    meta: Meta,
+    /// For each page, whether it has been read.
+    seen: Vec<bool>,
+}
+
+/// Where the rows of a bucket are.
+pub struct Bucket {
+    /// Its root, or where it stands itself if it has its leaf with it.
+    page: u64,
+    leaf: Option<Vec<u8>>,
+}
+
+pub struct Row<'a> {
+    pub key: &'a [u8],
+    pub value: &'a [u8],
+    is_bucket: bool,
+    page: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Meta {
+    page_bytes: u64,
+    root: u64,
+    pages: u64,
+    transaction: u64,
+}
+
+impl<'a, F: Read + Seek> Database<'a, F> {
+    pub fn open(file: &'a mut F, length: u64) -> Result<Self, Error> {
+        // bbolt goes on with one of the two; here that would be an older state, in silence.
+        let first = Meta::read(file, length, 0)?;
+        let second = Meta::read(file, length, first.page_bytes)?;
+        let meta = if second.transaction > first.transaction { second } else { first };
+        let needs = meta.pages.saturating_mul(meta.page_bytes);
+        if needs > length {
+            return Err(Error::Truncated { has: length, needs });
+        }
+        Ok(Self { file, meta, seen: vec![false; size(meta.pages)] })
+    }
+
+    /// The bytes that its pages take.
+    pub fn bytes(&self) -> u64 {
+        self.meta.pages * self.meta.page_bytes
+    }
+
+    pub fn buckets(&mut self) -> Result<BTreeMap<Vec<u8>, Bucket>, Error> {
+        let mut buckets = BTreeMap::new();
+        self.rows(Bucket { page: self.meta.root, leaf: None }, |row| {
+            if !row.is_bucket || row.value.len() < BUCKET_BYTES {
+                return Err("a bucket is none");
+            }
+            let bucket = match number(&row.value[..8]) {
+                0 => Bucket { page: row.page, leaf: Some(row.value[BUCKET_BYTES..].to_vec()) },
+                page => Bucket { page, leaf: None },
+            };
+            buckets.insert(row.key.to_vec(), bucket);
+            Ok(())
+        })?;
+        Ok(buckets)
+    }
+
+    /// Show each row, in the order of the keys, to somebody who may say what is wrong with it.
+    pub fn rows(
+        &mut self,
+        mut bucket: Bucket,
+        mut take: impl FnMut(Row<'_>) -> Result<(), &'static str>,
+    ) -> Result<(), Error> {
+        let (mut ahead, mut last) = (vec![bucket.page], Vec::new());
+        while let Some(page) = ahead.pop() {
+            let damaged = |what| Error::Damaged { what, page };
+            let node = bucket.leaf.take().map_or_else(|| self.node(page), Ok)?;
+            let (children, rows) = elements(&node, page).map_err(damaged)?;
+            if children.is_empty() && rows.is_empty() && page != bucket.page {
+                return Err(damaged("a page within a tree is empty"));
+            }
+            ahead.extend(children.into_iter().rev());
+            for row in rows {
+                if *row.key <= *last {
+                    return Err(damaged("keys are out of order"));
+                }
+                row.key.clone_into(&mut last);
+                take(row).map_err(damaged)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A page with those that belong to it.
+    fn node(&mut self, page: u64) -> Result<Vec<u8>, Error> {
+        let damaged = |what| Err(Error::Damaged { what, page });
+        if !(2..self.meta.pages).contains(&page) {
+            return damaged("a tree leads to a page that is not there");
+        }
+        let mut node = vec![0; size(self.meta.page_bytes)];
+        self.file.seek(SeekFrom::Start(page * self.meta.page_bytes))?;
+        self.file.read_exact(&mut node)?;
+        if number(&node[..8]) != page {
+            return damaged("a page has the number of another");
+        }
+        let pages = 1 + number(&node[12..16]);
+        let Some(seen) = self.seen.get_mut(size(page)..size(page + pages)) else {
+            return damaged("a page goes on beyond the last");
+        };
+        if seen.contains(&true) {
+            return damaged("a page is used twice");
+        }
+        seen.fill(true);
+        node.resize(size(pages * self.meta.page_bytes), 0);
+        self.file.read_exact(&mut node[size(self.meta.page_bytes)..])?;
+        Ok(node)
+    }
+}
+
+impl Meta {
+    fn read(file: &mut (impl Read + Seek), length: u64, at: u64) -> Result<Self, Error> {
+        const WHOLE: usize = HEADER_BYTES + META_BYTES + 8;
+        let mut bytes = Vec::new();
+        file.seek(SeekFrom::Start(at))?;
+        file.take(WHOLE as u64).read_to_end(&mut bytes)?;
+        let meta = bytes.get(HEADER_BYTES..).unwrap_or_default();
+        if at == 0 && !meta.starts_with(&MAGIC.to_le_bytes()) {
+            return Err(Error::Foreign(match bytes[..] {
+                [] => "it is empty",
+                [0x1f, 0x8b, ..] => "it is packed by gzip; unpack it",
+                _ if meta.starts_with(&MAGIC.to_be_bytes()) => "it is of a big-endian machine",
+                _ => "it does not begin as files of bbolt do",
+            }));
+        }
+        if bytes.len() < WHOLE {
+            return Err(Error::Truncated { has: length, needs: at + WHOLE as u64 });
+        }
+        let damaged = |what| Err(Error::Damaged { what, page: u64::from(at > 0) });
+        if fnv1a(&meta[..META_BYTES]) != number(&meta[META_BYTES..]) {
+            return damaged("the description of the file does not fit its checksum");
+        }
+        if number(&meta[4..8]) != u64::from(VERSION) {
+            return Err(Error::Foreign("it is of another version of bbolt's format than 2"));
+        }
+        let page_bytes = number(&meta[8..12]);
+        if page_bytes < 512 || (at > 0 && page_bytes != at) {
+            return damaged("the size of pages is impossible");
+        }
+        let [root, pages, transaction] = [16, 40, 48].map(|at| number(&meta[at..at + 8]));
+        Ok(Self { page_bytes, root, pages, transaction })
+    }
+}
+
+/// The children of a branch, or the rows of a leaf.
+fn elements(node: &[u8], page: u64) -> Result<(Vec<u64>, Vec<Row<'_>>), &'static str> {
+    const OUTSIDE: &str = "a row is not where it has to be within its page";
+    let header = node.get(..HEADER_BYTES).ok_or(OUTSIDE)?;
+    let (kind, count) = (number(&header[8..10]), size(number(&header[10..12])));
+    let mut next = HEADER_BYTES + count * ELEMENT_BYTES;
+    let elements = node.get(HEADER_BYTES..next).ok_or(OUTSIDE)?.chunks(ELEMENT_BYTES);
+    if kind != u64::from(BRANCH) && kind != u64::from(LEAF) {
+        return Err("a page of a tree is neither branch nor leaf");
+    }
+    let (mut children, mut rows) = (Vec::new(), Vec::new());
+    for (element, at) in elements.zip((HEADER_BYTES..).step_by(ELEMENT_BYTES)) {
+        let [a, b, c, d] = [0, 4, 8, 12].map(|at| size(number(&element[at..at + 4])));
+        let (distance, key, value) = if kind == u64::from(LEAF) { (b, c, d) } else { (a, b, 0) };
+        // bbolt leaves no gaps.
+        let rest = node.get(next..).filter(|_| distance == next - at).ok_or(OUTSIDE)?;
+        let (key, rest) = rest.split_at_checked(key).ok_or(OUTSIDE)?;
+        let value = rest.get(..value).ok_or(OUTSIDE)?;
+        next += key.len() + value.len();
+        if kind == u64::from(LEAF) {
+            rows.push(Row { key, value, is_bucket: a & size(IS_BUCKET.into()) != 0, page });
+        } else {
+            children.push(number(&element[8..]));
+        }
+    }
+    Ok((children, rows))
+}
+
+fn number(bytes: &[u8]) -> u64 {
+    bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+fn size(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}

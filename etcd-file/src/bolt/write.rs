@@ -1,0 +1,173 @@
+//! A whole database, page after page. The trees are laid out from the sizes of their rows, so the size of the file is
+//! known before its first byte, and no more than one node is ever in memory.
+
+use std::ops::Range;
+
+use super::{BRANCH, ELEMENT_BYTES, FREE_LIST, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META, VERSION, fnv1a};
+
+const PAGE_BYTES: usize = 4096;
+/// Two that describe the file, and the empty list of free ones.
+const FIRST_PAGES: usize = 3;
+
+/// What a bucket holds, in the order of the keys.
+pub trait Rows: Send {
+    fn count(&self) -> usize;
+    fn key(&self, row: usize) -> Vec<u8>;
+    fn value_len(&self, row: usize) -> usize;
+    fn append_value(&self, row: usize, to: &mut Vec<u8>);
+}
+
+impl Rows for Vec<(Vec<u8>, Vec<u8>)> {
+    fn count(&self) -> usize {
+        self.len()
+    }
+    fn key(&self, row: usize) -> Vec<u8> {
+        self[row].0.clone()
+    }
+    fn value_len(&self, row: usize) -> usize {
+        self[row].1.len()
+    }
+    fn append_value(&self, row: usize, to: &mut Vec<u8>) {
+        to.extend(&self[row].1);
+    }
+}
+
+/// The nodes of a file, each as its bytes.
+pub struct Pages {
+    /// The last is that of the buckets.
+    trees: Vec<Box<dyn Rows>>,
+    /// Children stand before their parent.
+    nodes: Vec<Node>,
+    /// Pages that are laid out.
+    used: usize,
+    /// Of the first pages, then of the nodes.
+    next: usize,
+}
+
+struct Node {
+    tree: usize,
+    kind: u16,
+    /// Rows of a leaf, nodes of a branch.
+    elements: Range<usize>,
+    first_row: usize,
+    page: usize,
+}
+
+impl Pages {
+    /// The buckets come in the order of their names.
+    pub fn new(buckets: Vec<(&[u8], Box<dyn Rows>)>) -> Self {
+        let mut file = Self { trees: Vec::new(), nodes: Vec::new(), used: FIRST_PAGES, next: 0 };
+        let roots: Vec<_> =
+            buckets.into_iter().map(|(name, rows)| (name.to_vec(), file.plant(rows))).collect();
+        file.plant(Box::new(roots));
+        file
+    }
+
+    pub fn bytes(&self) -> u64 {
+        (self.used * PAGE_BYTES) as u64
+    }
+
+    /// Lay out a tree from its leaves up. Answers it as the value that a bucket is.
+    fn plant(&mut self, rows: Box<dyn Rows>) -> Vec<u8> {
+        let (tree, mut kind, mut level) = (self.trees.len(), LEAF, 0..rows.count());
+        while kind == LEAF || level.len() > 1 {
+            let size = |element: usize| match kind {
+                LEAF => rows.key(element).len() + rows.value_len(element),
+                _ => rows.key(self.nodes[element].first_row).len(),
+            };
+            let begun = self.nodes.len();
+            for (elements, bytes) in divide(level, size) {
+                let first_row =
+                    if kind == LEAF { elements.start } else { self.nodes[elements.start].first_row };
+                self.nodes.push(Node { tree, kind, elements, first_row, page: self.used });
+                self.used += bytes.div_ceil(PAGE_BYTES);
+            }
+            (kind, level) = (BRANCH, begun..self.nodes.len());
+        }
+        self.trees.push(rows);
+        self.newest_bucket()
+    }
+
+    fn newest_bucket(&self) -> Vec<u8> {
+        [wide(self.nodes.last().map_or(0, |root| root.page)), wide(0)].concat()
+    }
+
+    fn meta(&self, page: usize) -> Vec<u8> {
+        let mut meta = [MAGIC.to_le_bytes(), VERSION.to_le_bytes(), narrow(PAGE_BYTES), narrow(0)].concat();
+        meta.extend(self.newest_bucket());
+        // A transaction writes the page of its parity.
+        meta.extend([FIRST_PAGES - 1, self.used, page].into_iter().flat_map(wide));
+        meta.extend(fnv1a(&meta).to_le_bytes());
+        framed(page, META, 0, &meta)
+    }
+
+    fn node(&self, node: &Node) -> Vec<u8> {
+        let (rows, count) = (&self.trees[node.tree], node.elements.len());
+        let flags = if node.tree + 1 == self.trees.len() { IS_BUCKET } else { 0 };
+        let mut body = vec![0; count * ELEMENT_BYTES];
+        for (element, at) in node.elements.clone().zip((0..).step_by(ELEMENT_BYTES)) {
+            let distance = narrow(body.len() - at);
+            let described = if node.kind == LEAF {
+                let key = rows.key(element);
+                body.extend(&key);
+                rows.append_value(element, &mut body);
+                [flags.to_le_bytes(), distance, narrow(key.len()), narrow(rows.value_len(element))].concat()
+            } else {
+                let child = &self.nodes[element];
+                let key = rows.key(child.first_row);
+                body.extend(&key);
+                [&distance[..], &narrow(key.len()), &wide(child.page)].concat()
+            };
+            body[at..at + ELEMENT_BYTES].copy_from_slice(&described);
+        }
+        framed(node.page, node.kind, count, &body)
+    }
+}
+
+impl Iterator for Pages {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        let bytes = match self.next {
+            page @ (0 | 1) => self.meta(page),
+            page @ 2 => framed(page, FREE_LIST, 0, &[]),
+            node => self.node(self.nodes.get(node - FIRST_PAGES)?),
+        };
+        self.next += 1;
+        Some(bytes)
+    }
+}
+
+/// Elements as nodes, with the bytes of each. A node fills the pages that its first two need: bbolt wants two in a branch.
+fn divide(elements: Range<usize>, size: impl Fn(usize) -> usize) -> Vec<(Range<usize>, usize)> {
+    let mut nodes = Vec::new();
+    let (mut start, mut bytes) = (elements.start, HEADER_BYTES);
+    for element in elements.clone() {
+        let more = ELEMENT_BYTES + size(element);
+        let leaves_two = element - start >= 2 && elements.end - element >= 2;
+        if leaves_two && bytes + more > bytes.next_multiple_of(PAGE_BYTES) {
+            nodes.push((start..element, bytes));
+            (start, bytes) = (element, HEADER_BYTES);
+        }
+        bytes += more;
+    }
+    nodes.push((start..elements.end, bytes));
+    nodes
+}
+
+/// A body behind its header, filled up to whole pages.
+fn framed(page: usize, kind: u16, count: usize, body: &[u8]) -> Vec<u8> {
+    let pages = (HEADER_BYTES + body.len()).div_ceil(PAGE_BYTES);
+    let count = u16::try_from(count).expect("a page has room for a few hundred").to_le_bytes();
+    let mut bytes = [&wide(page)[..], &kind.to_le_bytes(), &count, &narrow(pages - 1), body].concat();
+    bytes.resize(pages * PAGE_BYTES, 0);
+    bytes
+}
+
+fn narrow(number: usize) -> [u8; 4] {
+    u32::try_from(number).expect("a node is three values at most").to_le_bytes()
+}
+
+fn wide(number: usize) -> [u8; 8] {
+    (number as u64).to_le_bytes()
+}

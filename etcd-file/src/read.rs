@@ -1,0 +1,97 @@
+//! The present of a snapshot or database: the newest change of each key, unless that deleted it.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Seek, SeekFrom};
+
+use prost::Message;
+use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+
+use crate::bolt::{Bucket, Database};
+use crate::schema::{self, Granted, KeyValue, Position};
+use crate::{Contents, Error, Lease};
+
+const CHECKSUM_BYTES: u64 = SHA256_OUTPUT_LEN as u64;
+/// A database is a multiple of this, by which a checksum behind it is known.
+const SECTOR_BYTES: u64 = 512;
+
+/// The keys that begin with `prefix` in their order, and all leases.
+///
+/// # Errors
+/// It is not such a file, or not whole. Without a checksum, damage within a key or value cannot be seen.
+pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<Contents, Error> {
+    let length = file.seek(SeekFrom::End(0))?;
+    let bytes = Database::open(file, length)?.bytes();
+    match length % SECTOR_BYTES {
+        0 => {}
+        CHECKSUM_BYTES => verify(file, length - CHECKSUM_BYTES)?,
+        _ if length < bytes + CHECKSUM_BYTES => {
+            return Err(Error::Truncated { has: length, needs: bytes + CHECKSUM_BYTES });
+        }
+        _ => return Err(Error::Foreign("what follows its pages is not a checksum")),
+    }
+    let mut database = Database::open(file, length)?;
+    let mut buckets = database.buckets()?;
+    let mut bucket =
+        |name| buckets.remove(name).ok_or(Error::Foreign("it is a file of bbolt without etcd's buckets"));
+    let mut contents = keys(&mut database, bucket(schema::KEYS)?, prefix)?;
+    database.rows(bucket(schema::LEASES)?, |row| {
+        let granted = Granted::decode(row.value).ok().filter(|lease| lease.id.to_be_bytes() == row.key);
+        let Granted { id, ttl } = granted.ok_or("a lease cannot be decoded")?;
+        contents.leases.push(Lease { id, ttl });
+        Ok(())
+    })?;
+    database.rows(bucket(schema::META)?, |row| {
+        if schema::COMPACTED.contains(&row.key) {
+            let compacted = Position::decode(row.value).ok_or("the compacted revision is none")?;
+            // A compaction may have taken the newest changes with it, if they were deletes.
+            if compacted.revision > contents.revision {
+                (contents.revision, contents.deleted) = (compacted.revision, Vec::new());
+            }
+        }
+        Ok(())
+    })?;
+    Ok(contents)
+}
+
+fn keys<F: Read + Seek>(
+    database: &mut Database<F>,
+    bucket: Bucket,
+    prefix: &[u8],
+) -> Result<Contents, Error> {
+    let (mut newest, mut deleted, mut revision) = (BTreeMap::new(), Vec::new(), 1);
+    database.rows(bucket, |row| {
+        let position = Position::decode(row.key).ok_or("a revision is none")?;
+        let entry = KeyValue::decode(row.value).map_err(|_| "a key cannot be decoded")?.into_entry();
+        if position.revision > revision {
+            revision = position.revision;
+            deleted.clear();
+        }
+        // A row without a key only marks a revision: `etcdutl snapshot restore --bump-revision` leaves one.
+        if entry.key.is_empty() || !entry.key.starts_with(prefix) {
+            return Ok(());
+        }
+        if position.is_delete {
+            newest.remove(&entry.key);
+            deleted.push(entry.key);
+        } else if entry.mod_revision == position.revision {
+            newest.insert(entry.key.clone(), entry);
+        } else {
+            return Err("a key stands under another revision than its own");
+        }
+        Ok(())
+    })?;
+    Ok(Contents { revision, keys: newest.into_values().collect(), deleted, leases: Vec::new() })
+}
+
+fn verify(file: &mut (impl Read + Seek), bytes: u64) -> Result<(), Error> {
+    let (mut hash, mut piece) = (Context::new(&SHA256), Vec::new());
+    file.rewind()?;
+    let mut content = file.take(bytes);
+    while content.by_ref().take(1 << 20).read_to_end(&mut piece)? > 0 {
+        hash.update(&piece);
+        piece.clear();
+    }
+    let mut noted = [0; SHA256_OUTPUT_LEN];
+    file.read_exact(&mut noted)?;
+    if hash.finish().as_ref() == noted { Ok(()) } else { Err(Error::Checksum) }
+}

@@ -1,0 +1,91 @@
+//! What etcd keeps in which bucket, the same from 3.4 to 3.7.
+
+use prost::Message;
+
+use crate::Entry;
+
+/// Each change of a key, under its [`Position`].
+pub const KEYS: &[u8] = b"key";
+/// Each lease, under its id in big-endian.
+pub const LEASES: &[u8] = b"lease";
+pub const META: &[u8] = b"meta";
+/// Those that etcd expects beside them.
+pub const OTHERS: [&str; 7] =
+    ["alarm", "auth", "authRoles", "authUsers", "cluster", "members", "members_removed"];
+
+/// Rows of [`META`] whose value is a [`Position`]: history before it is gone, or about to go.
+pub const COMPACTED: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
+
+/// The place of a change in history.
+#[derive(Clone, Copy)]
+pub struct Position {
+    pub revision: i64,
+    /// Among the changes of that revision.
+    pub index: u64,
+    pub is_delete: bool,
+}
+
+impl Position {
+    pub fn encode(self) -> Vec<u8> {
+        let mark: &[u8] = if self.is_delete { b"t" } else { b"" };
+        [&self.revision.to_be_bytes()[..], b"_", &self.index.to_be_bytes(), mark].concat()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (revision, rest) = bytes.split_first_chunk()?;
+        let (index, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
+        let (revision, index) = (i64::from_be_bytes(*revision), u64::from_be_bytes(*index));
+        (revision >= 0 && matches!(mark, b"" | b"t")).then_some(Self {
+            revision,
+            index,
+            is_delete: mark == b"t",
+        })
+    }
+}
+
+/// A value of [`KEYS`]. That of a delete has only the key.
+#[derive(Message)]
+pub struct KeyValue {
+    #[prost(bytes = "vec", tag = "1")]
+    pub key: Vec<u8>,
+    #[prost(int64, tag = "2")]
+    pub create_revision: i64,
+    #[prost(int64, tag = "3")]
+    pub mod_revision: i64,
+    #[prost(int64, tag = "4")]
+    pub version: i64,
+    #[prost(bytes = "vec", tag = "5")]
+    pub value: Vec<u8>,
+    #[prost(int64, tag = "6")]
+    pub lease: i64,
+}
+
+impl KeyValue {
+    pub fn of(entry: &Entry<&[u8]>) -> Self {
+        let Entry { key, value, create_revision, mod_revision, version, lease } = *entry;
+        Self { key: key.to_vec(), create_revision, mod_revision, version, value: value.to_vec(), lease }
+    }
+
+    /// The length of an entry in this form, without a copy of its value.
+    pub fn len_of(entry: &Entry<&[u8]>) -> usize {
+        let value = match entry.value.len() {
+            0 => 0,
+            bytes => 1 + prost::length_delimiter_len(bytes) + bytes,
+        };
+        Self::of(&Entry { value: &[], ..*entry }).encoded_len() + value
+    }
+
+    pub fn into_entry(self) -> Entry {
+        let Self { key, create_revision, mod_revision, version, value, lease } = self;
+        Entry { key, value, create_revision, mod_revision, version, lease }
+    }
+}
+
+/// A value of [`LEASES`].
+#[derive(Message)]
+pub struct Granted {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+}

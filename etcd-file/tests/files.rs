@@ -1,0 +1,137 @@
+//! Files of etcd, our own, and broken ones of both. That etcd takes ours is shown by `tests/etcd/moving`.
+
+use std::io::Cursor;
+
+use coracle_etcd_file::{Contents, Entry, Error, Lease, Snapshot, read};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+/// Made by `make-snapshot`.
+const OF_ETCD: &[u8] = include_bytes!("etcd.db");
+const PAGE: usize = 4096;
+
+fn all(file: &[u8]) -> Result<Contents, Error> {
+    read(&mut Cursor::new(file), b"")
+}
+
+fn without_checksum(file: &[u8]) -> Vec<u8> {
+    file[..file.len() - 32].to_vec()
+}
+
+fn written(contents: Contents) -> Vec<u8> {
+    let mut snapshot = Snapshot::new(contents, Entry::borrowed);
+    let (mut file, bytes) = (Vec::new(), snapshot.remaining());
+    while snapshot.remaining() > 0 {
+        let piece = snapshot.next().unwrap();
+        assert!(piece.len() <= 1 << 20, "clients of gRPC take no large messages");
+        file.extend(piece);
+        assert_eq!(file.len() as u64 + snapshot.remaining(), bytes);
+    }
+    let rest: Vec<_> = snapshot.collect();
+    assert!(matches!(&rest[..], [checksum] if checksum.len() == 32));
+    [file, rest.concat()].concat()
+}
+
+fn entry(key: &[u8], value: &[u8], [create_revision, mod_revision, version, lease]: [i64; 4]) -> Entry {
+    Entry { key: key.to_vec(), value: value.to_vec(), create_revision, mod_revision, version, lease }
+}
+
+#[test]
+fn a_snapshot_of_etcd_and_its_database_show_the_present() {
+    let mut keys = vec![
+        entry(b"again", b"2", [8, 8, 1, 0]),
+        entry(b"empty", b"", [9, 9, 1, 0]),
+        entry(b"large", &[b'x'; 10_000], [11, 11, 1, 0]),
+        entry(b"leased/a", b"a", [12, 12, 1, 1]),
+        entry(b"leased/b", b"b", [13, 13, 1, 1]),
+    ];
+    let numbered = |n| entry(format!("n/{n}").as_bytes(), format!("value-{n}").as_bytes(), [16, 16, 1, 0]);
+    keys.extend((100..220).map(numbered));
+    keys.extend([entry(b"thrice", b"3", [2, 7, 3, 0]), entry(b"\xff\xfe", b"\x01\xff", [10, 10, 1, 0])]);
+    let leases = vec![Lease { id: 1, ttl: 3600 }, Lease { id: 2, ttl: 7200 }];
+    let expected = Contents { revision: 17, keys, deleted: vec![b"gone".to_vec()], leases };
+    assert_eq!(all(OF_ETCD).unwrap(), expected);
+
+    let mut database = without_checksum(OF_ETCD);
+    database.resize(database.len() + 9 * PAGE, 0);
+    assert_eq!(all(&database).unwrap(), expected);
+
+    let some = read(&mut Cursor::new(OF_ETCD), b"le").unwrap();
+    assert_eq!((some.revision, &some.keys[..]), (17, &expected.keys[3..5]));
+}
+
+#[test]
+fn what_is_written_is_read() {
+    let mut random = SmallRng::seed_from_u64(1);
+    // Around the ends of the first pages; large values; a tree of three levels.
+    let small = (0..200).map(|count| (count, 40)).chain((1..30).map(|count| (count, 3 * PAGE)));
+    for (count, bytes) in small.chain([(4, 1_500_000), (12_000, 40)]) {
+        let revision = random.random_range(1..1_i64 << 53);
+        let keys = (0..count).map(|n| {
+            let changed = (revision - random.random_range(0..50)).max(1);
+            let numbers = [random.random_range(1..=changed), changed, n + 1, random.random_range(-1..3)];
+            entry(&n.to_be_bytes(), &vec![random.random(); random.random_range(0..bytes)], numbers)
+        });
+        let leases = (1..=count).chain([-1]).map(|id| Lease { id, ttl: 5 + id }).collect();
+        let deleted = (0..count % 3).map(|n| format!("deleted/{n}").into_bytes()).collect();
+        let contents = Contents { revision, keys: keys.collect(), deleted, leases };
+        assert!(all(&written(contents.clone())).unwrap() == contents, "count={count} bytes={bytes}");
+    }
+}
+
+#[test]
+fn what_is_wrong_with_a_file_is_named() {
+    let changed = |mut file: Vec<u8>, at: usize, bytes: &[u8]| {
+        file[at..at + bytes.len()].copy_from_slice(bytes);
+        file
+    };
+    let ours = without_checksum(&written(all(OF_ETCD).unwrap()));
+    let page_of_kind = |kind| (0..ours.len()).step_by(PAGE).find(|at| ours[at + 8] == kind).unwrap();
+    let (branch, root) = (page_of_kind(1), ours.len() - PAGE);
+    let named_key = root + ours[root..].windows(3).position(|name| name == b"key").unwrap();
+    for (file, says) in [
+        (Vec::new(), "it is empty"),
+        (b"{\"keys\": []}".repeat(1000), "does not begin as files of bbolt"),
+        (vec![0x1f, 0x8b, 8, 0], "gzip"),
+        (changed(ours.clone(), 16, &[0xed, 0x0c, 0xda, 0xed]), "big-endian"),
+        (changed(ours.clone(), named_key, b"kez"), "without etcd's buckets"),
+        (OF_ETCD[..40].to_vec(), "cut short"),
+        (OF_ETCD[..3 * PAGE].to_vec(), "cut short"),
+        (OF_ETCD[..OF_ETCD.len() - 1].to_vec(), "cut short"),
+        ([OF_ETCD, b"\n"].concat(), "not a checksum"),
+        (changed(OF_ETCD.to_vec(), 3 * PAGE - 1, b"?"), "SHA-256"),
+        (changed(ours.clone(), PAGE + 64, b"?"), "does not fit its checksum page=1"),
+        (changed(ours.clone(), branch, &[0; PAGE]), "the number of another"),
+        (changed(ours.clone(), branch + 12, &[0xff; 4]), "beyond the last"),
+        (changed(ours.clone(), branch + 10, &[1]), "not where it has to be"),
+        (changed(ours.clone(), branch + 24, &[0xff; 8]), "not there"),
+        // A branch that is its own child.
+        (changed(ours.clone(), branch + 24, &ours[branch..branch + 8]), "used twice"),
+    ] {
+        let said = all(&file).expect_err(says).to_string();
+        assert!(said.contains(says), "{says}: {said}");
+    }
+}
+
+#[test]
+fn no_damage_is_a_panic_and_none_passes_the_checksum() {
+    let mut random = SmallRng::seed_from_u64(std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap()));
+    let rounds = 1500 * std::env::var("LONG").map_or(1, |times| times.parse().unwrap());
+    for whole in [OF_ETCD.to_vec(), written(all(OF_ETCD).unwrap())] {
+        let mut refused = 0;
+        for _ in 0..rounds {
+            let mut file = whole.clone();
+            for _ in 0..random.random_range(1..4) {
+                // Most of the structure is at the beginning of a page.
+                let within = [16, 64, 512, PAGE][random.random_range(0..4)];
+                let at = random.random_range(0..whole.len() / PAGE) * PAGE + random.random_range(0..within);
+                file[at] =
+                    [0, 1, 0xff, random.random_range(0..16), random.random()][random.random_range(0..5)];
+            }
+            assert!(file == whole || all(&file).is_err());
+            refused += usize::from(all(&without_checksum(&file)).is_err());
+            assert!(all(&whole[..random.random_range(0..whole.len() - 32)]).is_err());
+        }
+        assert!(refused > rounds / 10 && refused < rounds, "refused={refused}");
+    }
+}
