@@ -1,0 +1,109 @@
+// Package nodes runs Coracle and etcd as processes on loopback, for as long as a test lasts.
+//
+// CORACLE_BIN names the program, ETCD_BIN the folder with etcd and etcdctl. With SUBJECT=etcd real etcd stands in
+// Coracle's place: what fails then is a fault of the test.
+package nodes
+
+import (
+	"context"
+	"crypto/tls"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+)
+
+// Node is one server.
+type Node struct {
+	Name string
+	// Address is HOST:PORT for clients.
+	Address string
+	// EtcdAddress is that of --etcd-listen.
+	EtcdAddress string
+
+	t       testing.TB
+	peer    string
+	tls     *tls.Config
+	folder  string
+	command []string
+	process *exec.Cmd
+}
+
+// SubjectIsEtcd says whether real etcd stands in Coracle's place.
+func SubjectIsEtcd() bool { return os.Getenv("SUBJECT") == "etcd" }
+
+// Tool is the path of one of etcd's programs.
+func Tool(t testing.TB, name string) string { return filepath.Join(variable(t, "ETCD_BIN"), name) }
+
+func variable(t testing.TB, name string) string {
+	value := os.Getenv(name)
+	if value == "" {
+		t.Fatalf("%s is not set: tests/etcd/go/run sets it", name)
+	}
+	return value
+}
+
+// URL is where clients connect.
+func (n *Node) URL() string { return n.scheme() + n.Address }
+
+func (n *Node) scheme() string {
+	if n.tls != nil {
+		return "https://"
+	}
+	return "http://"
+}
+
+// Start runs the process, on the data it had before.
+func (n *Node) Start() {
+	n.t.Helper()
+	log, err := os.OpenFile(filepath.Join(n.folder, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	Must(n.t, err)
+	defer log.Close()
+	process := Command(context.Background(), n.command[0], n.command[1:]...)
+	process.Stdout, process.Stderr = log, log
+	Must(n.t, process.Start())
+	n.process = process
+}
+
+// Kill is kill -9.
+func (n *Node) Kill() {
+	if n.Runs() {
+		_ = n.process.Process.Kill()
+		_ = n.process.Wait()
+		n.process = nil
+	}
+}
+
+// Runs says whether it was started and not killed.
+func (n *Node) Runs() bool { return n.process != nil }
+
+// Client speaks to this node alone.
+func (n *Node) Client() *clientv3.Client { return connect(n.t, n.tls, n.URL()) }
+
+func (n *Node) end() {
+	n.Kill()
+	if log, err := os.ReadFile(filepath.Join(n.folder, "log")); err == nil && n.t.Failed() {
+		lines := strings.Split(strings.TrimSpace(string(log)), "\n")
+		n.t.Logf("the end of the log of %s:\n%s", n.Name, strings.Join(lines[max(0, len(lines)-8):], "\n"))
+	}
+}
+
+func connect(t testing.TB, secure *tls.Config, endpoints ...string) *clientv3.Client {
+	t.Helper()
+	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: secure, Logger: zap.NewNop()})
+	Must(t, err)
+	t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// Command is a process that takes no settings from our environment and does not outlive us.
+func Command(ctx context.Context, program string, arguments ...string) *exec.Cmd {
+	command := exec.CommandContext(ctx, program, arguments...)
+	command.Env = []string{"PATH=" + os.Getenv("PATH"), "RUST_BACKTRACE=1"}
+	command.SysProcAttr = tether()
+	return command
+}

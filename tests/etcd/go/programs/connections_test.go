@@ -1,0 +1,172 @@
+package programs
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"sync"
+	"testing"
+
+	"coracle/tests/etcd/nodes"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func TestWatchesResumeWithoutGapOrRepeat(t *testing.T) {
+	t.Parallel()
+	cluster, ctx := nodes.Subject(t, 3, nil), within(t)
+	var watches []clientv3.WatchChan
+	// One at each node, so that one loses its node for a while; and one that may move.
+	for _, client := range []*clientv3.Client{cluster.Nodes[0].Client(), cluster.Nodes[1].Client(), cluster.Nodes[2].Client(), cluster.Client()} {
+		watch := client.Watch(ctx, "k/", clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
+		equal(t, nodes.Next(t, "the watch", watch).Created, true)
+		watches = append(watches, watch)
+	}
+	var answered sync.Map
+	var steps []func(context.Context) error
+	for i := range 3 {
+		client, count := cluster.Client(), 0
+		steps = append(steps, func(ctx context.Context) error {
+			count++
+			value := fmt.Sprint(i, "-", count)
+			put, err := client.Put(ctx, fmt.Sprint("k/", count%4), value)
+			if err == nil {
+				answered.Store(put.Header.Revision, value)
+			}
+			return err
+		})
+	}
+	for range 2 {
+		across(t, cluster, steps...)
+		cluster.Revive()
+	}
+	last, err := cluster.Client().Put(ctx, "k/last", "")
+	must(t, err)
+	for _, watch := range watches {
+		values := map[string]string{}
+		for revision := int64(1); revision < last.Header.Revision; {
+			told := nodes.Next(t, "events", watch)
+			must(t, told.Err())
+			for _, event := range told.Events {
+				revision++
+				equal(t, event.Kv.ModRevision, revision)
+				equal(t, string(event.PrevKv.GetValue()), values[string(event.Kv.Key)])
+				values[string(event.Kv.Key)] = string(event.Kv.Value)
+				if value, known := answered.Load(revision); known {
+					equal(t, string(event.Kv.Value), value.(string))
+				}
+			}
+		}
+	}
+}
+
+func TestWithoutALeader(t *testing.T) {
+	t.Parallel()
+	cluster, ctx := nodes.Subject(t, 3, nil), within(t)
+	followers := cluster.Followers()
+	client, strict := followers[0].Client(), clientv3.WithRequireLeader(ctx)
+	_, err := client.Put(ctx, "k", "1")
+	must(t, err)
+	needsOne, patient := client.Watch(strict, "k", clientv3.WithRev(2)), client.Watch(ctx, "k", clientv3.WithRev(2))
+	equal(t, len(nodes.Next(t, "the put", needsOne).Events), 1)
+	equal(t, len(nodes.Next(t, "the put", patient).Events), 1)
+
+	cluster.Leader().Kill()
+	followers[1].Kill()
+
+	ended := nodes.Next(t, "the end of the watch", needsOne)
+	equal(t, ended.Err(), rpctypes.ErrNoLeader)
+	refused := nodes.Next(t, "the refusal of a new watch", client.Watch(strict, "k"))
+	equal(t, refused.Err(), rpctypes.ErrNoLeader)
+	_, err = pb.NewKVClient(client.ActiveConnection()).Put(strict, &pb.PutRequest{Key: []byte("k")})
+	equal(t, rpctypes.Error(err), rpctypes.ErrNoLeader)
+	stale, err := client.Get(ctx, "k", clientv3.WithSerializable())
+	must(t, err)
+	equal(t, string(stale.Kvs[0].Value), "1")
+	status, err := client.Status(ctx, followers[0].URL())
+	must(t, err)
+	equal(t, fmt.Sprint(status.Leader, status.Errors), "0 [etcdserver: no leader]")
+	members, err := client.MemberList(ctx, clientv3.WithSerializable())
+	must(t, err)
+	equal(t, len(members.Members), 3)
+
+	cluster.Revive()
+	_, err = client.Put(ctx, "k", "2")
+	must(t, err)
+	equal(t, string(nodes.Next(t, "the next put", patient).Events[0].Kv.Value), "2")
+}
+
+func TestALeaseEndsAtTheNextLeaderUnlessItIsKeptAlive(t *testing.T) {
+	t.Parallel()
+	cluster, ctx := nodes.Subject(t, 3, nil), within(t)
+	client := cluster.Client()
+	for _, key := range []string{"k/kept", "k/left"} {
+		lease, err := client.Grant(ctx, 15)
+		must(t, err)
+		_, err = client.Put(ctx, key, "", clientv3.WithLease(lease.ID))
+		must(t, err)
+		if key == "k/kept" {
+			_, err = client.KeepAlive(ctx, lease.ID)
+			must(t, err)
+		}
+	}
+	cluster.KillLeader()
+	awaitKeys(t, client, "k/left", 0)
+	awaitKeys(t, client, "k/kept", 1)
+}
+
+// jetcd opens a stream for each watch.
+func TestHundredsOfStreamsOnOneConnection(t *testing.T) {
+	t.Parallel()
+	cluster, ctx := nodes.Subject(t, 3, nil), within(t)
+	client := cluster.Followers()[0].Client()
+	streams := make([]pb.Watch_WatchClient, 600)
+	resets := make([]context.CancelFunc, len(streams))
+	for i := range streams {
+		own, reset := context.WithCancel(ctx)
+		stream, err := pb.NewWatchClient(client.ActiveConnection()).Watch(own)
+		streams[i], resets[i] = stream, reset
+		must(t, err)
+		create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}
+		must(t, stream.Send(&pb.WatchRequest{RequestUnion: create}))
+		created, err := stream.Recv()
+		must(t, err)
+		equal(t, created.Created, true)
+	}
+	for round := range 2 {
+		_, err := client.Put(ctx, "k", strconv.Itoa(round))
+		must(t, err)
+		for _, stream := range streams {
+			told, err := stream.Recv()
+			must(t, err)
+			equal(t, string(told.Events[0].Kv.Value), strconv.Itoa(round))
+		}
+		if round == 0 {
+			// So many resets at once must not look like an attack.
+			for _, reset := range resets[100:] {
+				reset()
+			}
+			streams = streams[:100]
+			cluster.KillLeader()
+		}
+	}
+}
+
+func TestTLS(t *testing.T) {
+	t.Parallel()
+	certificates := nodes.NewCertificates(t)
+	cluster, ctx := nodes.Subject(t, 3, certificates), within(t)
+	watch := cluster.Client().Watch(ctx, "k", clientv3.WithRev(2))
+	cluster.KillLeader()
+	survivor := cluster.Leader()
+	trust, show := " --cacert "+certificates.Authority, " --cert "+certificates.Cert+" --key "+certificates.Key
+	for _, url := range []string{survivor.URL(), "https://" + survivor.EtcdAddress} {
+		ctl := etcdctlAt(t, url)
+		ctl.fails("put k stranger --dial-timeout 1s --command-timeout 1s"+trust, "Error")
+		equal(t, ctl.run("put k known"+trust+show), "OK")
+		equal(t, string(nodes.Next(t, "the put", watch).Events[0].Kv.Value), "known")
+		contains(t, ctl.run("member list"+trust+show), "https://")
+	}
+}

@@ -1,0 +1,134 @@
+// Package same sends the same raw requests to a new etcd and a new Coracle, by gRPC and by JSON, and compares all
+// that they answer. What may differ is in wanted_test.go.
+package same
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+)
+
+// answer is a message or an error as JSON has it, so that both doors are compared in one way.
+type answer map[string]any
+
+func spell(message proto.Message) []byte {
+	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(message)
+	if err != nil {
+		panic(err)
+	}
+	return text
+}
+
+func parse(text []byte) answer {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	var a answer
+	if err := decoder.Decode(&a); err != nil || a == nil {
+		return answer{"text": string(text)}
+	}
+	return a
+}
+
+func answerOf(message proto.Message, err error) answer {
+	if err != nil {
+		return answer{"code": json.Number(fmt.Sprint(int(status.Code(err)))), "message": status.Convert(err).Message()}
+	}
+	return parse(spell(message))
+}
+
+// at is what stands at a path such as header.revision, or nil.
+func (a answer) at(path string) any {
+	var here any = map[string]any(a)
+	for name := range strings.SplitSeq(path, ".") {
+		object, _ := here.(map[string]any)
+		here = object[name]
+	}
+	return here
+}
+
+func (a answer) number(path string) int64 {
+	number, _ := strconv.ParseInt(fmt.Sprint(a.at(path)), 10, 64)
+	return number
+}
+
+func (a answer) is(path string) bool { return a.at(path) == true }
+
+func (a answer) failed() bool { return a["code"] != nil }
+
+func (a answer) list(path string) (items []answer) {
+	list, _ := a.at(path).([]any)
+	for _, item := range list {
+		items = append(items, item.(map[string]any))
+	}
+	return items
+}
+
+func (a answer) String() string {
+	text, _ := json.Marshal(a)
+	return short(string(text))
+}
+
+func short(text string) string {
+	if len(text) > 900 {
+		return fmt.Sprintf("%s… (%d bytes)", text[:900], len(text))
+	}
+	return text
+}
+
+// fields are all leaves by their paths, such as kvs.0.key, with their types as JSON spells them.
+func (a answer) fields() map[string]string {
+	fields := map[string]string{}
+	flatten(fields, "", "", map[string]any(a))
+	return fields
+}
+
+func flatten(fields map[string]string, path, name string, value any) {
+	below := func(name string) string { return strings.TrimPrefix(path+"."+name, ".") }
+	switch value := value.(type) {
+	case answer:
+		flatten(fields, path, name, map[string]any(value))
+	case map[string]any:
+		fields[path] = "{}"
+		for name, member := range value {
+			flatten(fields, below(name), name, member)
+		}
+	case []any:
+		fields[path] = "[]"
+		// etcd keeps these in maps.
+		if name == "leases" || name == "keys" {
+			value = slices.SortedFunc(slices.Values(value), func(a, b any) int {
+				return strings.Compare(fmt.Sprint(a), fmt.Sprint(b))
+			})
+		}
+		for i, item := range value {
+			flatten(fields, below(strconv.Itoa(i)), "", item)
+		}
+	default:
+		if _, isText := value.(string); isText && (name == "cluster_id" || name == "member_id" || name == "raft_term") {
+			value = "any"
+		}
+		text, _ := json.Marshal(value)
+		fields[path] = string(text)
+	}
+}
+
+// differing are the paths at which two answers differ.
+func differing(one, other map[string]string) (paths []string) {
+	both := maps.Clone(one)
+	maps.Copy(both, other)
+	for path := range both {
+		if one[path] != other[path] {
+			paths = append(paths, path)
+		}
+	}
+	slices.Sort(paths)
+	return paths
+}

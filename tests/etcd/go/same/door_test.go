@@ -1,0 +1,179 @@
+package same
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"testing"
+
+	"coracle/tests/etcd/nodes"
+
+	"google.golang.org/genproto/googleapis/api/annotations"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+)
+
+// door is one way into one server. The type of a request says which method is meant.
+type door interface {
+	call(ctx context.Context, request proto.Message) answer
+	// open begins a stream with these requests.
+	open(ctx context.Context, requests ...proto.Message) *stream
+}
+
+// stream ends with an answer that has "end", and with its context.
+type stream struct {
+	answers chan answer
+	// more is nil where all requests go before the first answer.
+	more grpc.ClientStream
+}
+
+func (s *stream) tell(ctx context.Context, a answer) {
+	select {
+	case s.answers <- a:
+	case <-ctx.Done():
+	}
+}
+
+func methodOf(request proto.Message, streams bool) protoreflect.MethodDescriptor {
+	message := request.ProtoReflect().Descriptor()
+	services := message.ParentFile().Services()
+	for i := range services.Len() {
+		for methods, j := services.Get(i).Methods(), 0; j < methods.Len(); j++ {
+			if method := methods.Get(j); method.Input() == message && method.IsStreamingServer() == streams {
+				return method
+			}
+		}
+	}
+	panic("no method takes " + message.FullName())
+}
+
+type grpcDoor struct{ connection *grpc.ClientConn }
+
+func byGRPC(t *testing.T, node *nodes.Node) door {
+	connection, err := grpc.NewClient(node.Address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
+	nodes.Must(t, err)
+	t.Cleanup(func() { _ = connection.Close() })
+	return grpcDoor{connection}
+}
+
+func grpcPath(method protoreflect.MethodDescriptor) string {
+	return fmt.Sprintf("/%s/%s", method.Parent().FullName(), method.Name())
+}
+
+func (d grpcDoor) call(ctx context.Context, request proto.Message) answer {
+	method := methodOf(request, false)
+	response := dynamicpb.NewMessage(method.Output())
+	return answerOf(response, d.connection.Invoke(ctx, grpcPath(method), request, response))
+}
+
+func (d grpcDoor) open(ctx context.Context, requests ...proto.Message) *stream {
+	method := methodOf(requests[0], true)
+	kind := &grpc.StreamDesc{ServerStreams: true, ClientStreams: method.IsStreamingClient()}
+	more, err := d.connection.NewStream(ctx, kind, grpcPath(method))
+	s := &stream{answers: make(chan answer, 4096), more: more}
+	for _, request := range requests {
+		if err == nil {
+			// If this fails, receiving says why.
+			_ = more.SendMsg(request)
+		}
+	}
+	go func() {
+		for err == nil {
+			response := dynamicpb.NewMessage(method.Output())
+			if err = more.RecvMsg(response); err == nil {
+				s.tell(ctx, answerOf(response, nil))
+			}
+		}
+		last := answer{}
+		if !errors.Is(err, io.EOF) {
+			last = answerOf(nil, err)
+		}
+		last["end"] = true
+		s.tell(ctx, last)
+	}()
+	return s
+}
+
+type jsonDoor struct {
+	url    string
+	client *http.Client
+}
+
+func byJSON(t *testing.T, node *nodes.Node) door {
+	client := &http.Client{Transport: &http.Transport{}}
+	t.Cleanup(client.CloseIdleConnections)
+	return jsonDoor{node.URL(), client}
+}
+
+func jsonPath(method protoreflect.MethodDescriptor) string {
+	return proto.GetExtension(method.Options(), annotations.E_Http).(*annotations.HttpRule).GetPost()
+}
+
+func (d jsonDoor) send(ctx context.Context, verb, path string, body []byte) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, verb, d.url+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	// As curl -d says it.
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	return d.client.Do(request)
+}
+
+func withHead(a answer, response *http.Response) answer {
+	a["http"] = answer{"status": response.StatusCode, "type": response.Header.Get("Content-Type")}
+	return a
+}
+
+func (d jsonDoor) raw(ctx context.Context, verb, path string, body []byte) answer {
+	response, err := d.send(ctx, verb, path, body)
+	if err != nil {
+		return answerOf(nil, err)
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err != nil {
+		return answerOf(nil, err)
+	}
+	return withHead(parse(text), response)
+}
+
+func (d jsonDoor) call(ctx context.Context, request proto.Message) answer {
+	return d.raw(ctx, http.MethodPost, jsonPath(methodOf(request, false)), spell(request))
+}
+
+func (d jsonDoor) open(ctx context.Context, requests ...proto.Message) *stream {
+	var body []byte
+	for _, request := range requests {
+		body = append(body, spell(request)...)
+	}
+	s := &stream{answers: make(chan answer, 4096)}
+	go func() {
+		defer s.tell(ctx, answer{"end": true})
+		response, err := d.send(ctx, http.MethodPost, jsonPath(methodOf(requests[0], true)), body)
+		if err != nil {
+			s.tell(ctx, answerOf(nil, err))
+			return
+		}
+		defer response.Body.Close()
+		// Clients count on one message a line.
+		lines := bufio.NewScanner(response.Body)
+		for lines.Buffer(nil, math.MaxInt32); lines.Scan(); {
+			line := parse(lines.Bytes())
+			result, isResult := line["result"].(map[string]any)
+			if !isResult || len(line) > 1 {
+				result = answer{"not a result": line}
+			}
+			s.tell(ctx, withHead(result, response))
+		}
+	}()
+	return s
+}

@@ -1,0 +1,90 @@
+package same
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+)
+
+func TestRandomRequestsOnFewKeys(t *testing.T) {
+	byBothDoors(t, func(p *pair) { randomRequests(newDice(p, fewKeys), 4000) })
+}
+
+func TestRandomRequestsOnManyKeys(t *testing.T) {
+	byBothDoors(t, func(p *pair) { randomRequests(newDice(p, manyKeys()), 1500) })
+}
+
+func randomRequests(d *dice, steps int) {
+	p := d.p
+	steps *= setting(p.t, "LONG", 1)
+	for range steps {
+		switch n := d.IntN(100); {
+		case n < 1:
+			p.same(d.compaction())
+		case n < 2:
+			s := p.open(&pb.LeaseKeepAliveRequest{ID: pick(d, leases...)})
+			s.same()
+			s.close()
+		case n < 5:
+			p.same(everything())
+		default:
+			p.same(d.request())
+		}
+	}
+	if p.revision < int64(steps/5) || p.compacted == 0 {
+		p.t.Errorf("too little happened: revision %d, compacted at %d", p.revision, p.compacted)
+	}
+}
+
+func TestRandomWatches(t *testing.T) {
+	byBothDoors(t, func(p *pair) {
+		d, w := newDice(p, fewKeys), &watches{p: p}
+		for range 25 * setting(p.t, "LONG", 1) {
+			for range 40 {
+				switch n := d.IntN(100); {
+				case n < 14:
+					w.create(d.watch())
+				case n < 18:
+					w.askProgress()
+				default:
+					if request := d.request(); !mayChangeAKeyTwice(request) {
+						p.same(request)
+					}
+				}
+			}
+			// What a watch that is behind sees of a compaction or a cancel depends on time.
+			w.settle()
+			for len(w.live) > 3 {
+				w.cancel(pick(d, w.live...))
+			}
+			if d.oneIn(2) {
+				p.same(d.compaction())
+			}
+		}
+		if w.events < 300 {
+			p.t.Errorf("only %d events were compared", w.events)
+		}
+	})
+}
+
+// mayChangeAKeyTwice is true of transactions with a put and a delete that etcd's check for duplicates may miss: one
+// without end, or one that is nested. Watches tell those differently, as is wanted.
+func mayChangeAKeyTwice(request proto.Message) bool {
+	var puts, missed bool
+	var look func(*pb.TxnRequest, bool)
+	look = func(r *pb.TxnRequest, nested bool) {
+		for _, one := range slices.Concat(r.GetSuccess(), r.GetFailure()) {
+			puts = puts || one.GetRequestPut() != nil
+			if d := one.GetRequestDeleteRange(); d != nil && (nested || bytes.Equal(d.RangeEnd, zero)) {
+				missed = true
+			}
+			look(one.GetRequestTxn(), true)
+		}
+	}
+	r, _ := request.(*pb.TxnRequest)
+	look(r, false)
+	return puts && missed
+}
