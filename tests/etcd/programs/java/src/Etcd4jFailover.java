@@ -1,0 +1,31 @@
+import static org.junit.Assert.assertEquals;
+
+import mousio.etcd4j.EtcdClient;
+import mousio.etcd4j.promises.EtcdResponsePromise;
+import mousio.etcd4j.responses.EtcdErrorCode;
+import mousio.etcd4j.responses.EtcdKeyAction;
+import mousio.etcd4j.responses.EtcdKeysResponse;
+import org.junit.Test;
+
+/** A client that begins at the leader, and goes on at the next node by itself. */
+public class Etcd4jFailover {
+  @Test
+  public void allGoesOnWhenTheLeaderIsKilled() throws Exception {
+    // A wait at the node that is killed would end with an error, so this one is at a follower.
+    try (EtcdClient etcd = new EtcdClient(Cluster.endpoints());
+        EtcdClient follower = new EtcdClient(Cluster.endpoints()[2])) {
+      long first = etcd.put("a", "1").send().get().node.modifiedIndex;
+      final EtcdResponsePromise<EtcdKeysResponse> next =
+          follower.get("a").waitForChange(first + 1).send();
+      final long brief = etcd.put("ending", "2").ttl(5).send().get().node.modifiedIndex;
+
+      Cluster.killLeader();
+
+      assertEquals("1", etcd.put("a", "3").prevIndex(first).send().get().prevNode.value);
+      assertEquals("3", next.get().node.value);
+      assertEquals(
+          EtcdKeyAction.expire, etcd.get("ending").waitForChange(brief + 1).send().get().action);
+      Etcd4jFeatures.refused(EtcdErrorCode.KeyNotFound, etcd.get("ending"));
+    }
+  }
+}
