@@ -133,6 +133,8 @@ def test_custom_resources(cluster: Cluster, start: Callable[..., ApiServer]) -> 
     assert cached.rest(page) == boats
     boats = [*boats[:20], updated, *boats[21:29]]
 
+    # The metrics of an API server wait 20 s for each node that is down.
+    cluster.start()
     direct = start("--watch-cache=false", "--etcd-compaction-interval=1s")
     old_page = {"continue": page["metadata"]["continue"]}
     soon("it has compacted", lambda: direct.ask("GET", BOATS, limit=7, **old_page).status_code == 410)
