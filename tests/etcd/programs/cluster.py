@@ -1,6 +1,6 @@
 """Three nodes on loopback, whose leader can be killed.
 
-They are those of CORACLE_BIN. With ETCD_BIN they are etcd's own, which shows whether a test expects the right thing.
+They are those of CORACLE_BIN. With SUBJECT=etcd they are etcd's, which shows whether a test expects the right thing.
 """
 
 import fcntl
@@ -66,7 +66,8 @@ class Node:
 
     def start(self, founders: list["Node"]) -> None:
         data = str(self.folder / self.name)
-        if etcd := os.environ.get("ETCD_BIN"):
+        if os.environ.get("SUBJECT") == "etcd":
+            etcd = f"{os.environ['ETCD_BIN']}/etcd"
             scheme = "http://"
             line = [etcd, "--data-dir", data, "--listen-client-urls", self.url, "--advertise-client-urls", self.url]
             line += ["--listen-peer-urls", scheme + self.peer, "--initial-advertise-peer-urls", scheme + self.peer]
