@@ -28,7 +28,7 @@ impl Kind {
     /// Whether it does this work, and its client here asks for it.
     pub const fn does(self, workload: Workload, connections: Connections) -> bool {
         match (self, connections) {
-            (Self::Coracle, _) => true,
+            (Self::Coracle, _) => !matches!(workload, Workload::Update),
             (Self::Etcd, Connections::Gateway) => gateway::Gateway::does(workload),
             (Self::Etcd, _) => etcd::Etcd::does(workload),
             (Self::ZooKeeper, _) => zookeeper::ZooKeeper::does(workload),

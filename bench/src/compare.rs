@@ -38,12 +38,7 @@ pub async fn alternate(
     mut file: Option<File>,
 ) -> Result<Vec<Record>> {
     let machine = Machine::describe(Some(campaign.directory))?;
-    if matches!(machine.filesystem.as_str(), "tmpfs" | "ramfs") {
-        eprintln!(
-            "warning: the data lies in memory ({}), where fsync costs nothing; choose --dir on a disk",
-            machine.filesystem
-        );
-    }
+    warn_of_memory(&machine);
     let (name, commit) = (now(), commit());
     let mut records = Vec::new();
     for stage in &campaign.stages {
@@ -58,6 +53,15 @@ pub async fn alternate(
         records.extend(perform(programs, campaign, stage, &setting, file.as_mut()).await?);
     }
     Ok(records)
+}
+
+pub fn warn_of_memory(machine: &Machine) {
+    if matches!(machine.filesystem.as_str(), "tmpfs" | "ramfs") {
+        eprintln!(
+            "warning: the data lies in memory ({}), where fsync costs nothing; choose --dir on a disk",
+            machine.filesystem
+        );
+    }
 }
 
 async fn perform(

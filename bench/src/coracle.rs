@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use tokio::time::Instant;
 
 use crate::delivery::{Deliveries, Mark};
@@ -178,6 +178,7 @@ impl service::Client for Client {
                 self.receive(BATCH).await?;
                 self.acknowledge().await
             }
+            Workload::Update => bail!("this is a call of etcd"),
             Workload::Pick => self.pick().await,
             Workload::Publish => {
                 fill_value(&mut self.value, QUEUE, self.shape.value_bytes);

@@ -47,9 +47,10 @@ pub struct Deliveries {
 }
 
 impl Deliveries {
-    pub fn add(&mut self, value: &str) -> Result<()> {
-        self.pending.push_back(Mark::parse(value)?);
-        Ok(())
+    pub fn add(&mut self, value: &str) -> Result<Mark> {
+        let mark = Mark::parse(value)?;
+        self.pending.push_back(mark);
+        Ok(mark)
     }
 
     /// The next write that was told; false if none is left. Each writer's must come once and in order.

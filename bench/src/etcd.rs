@@ -1,19 +1,24 @@
-//! etcd under load: gRPC over a few shared connections, the calls that its own clients make.
+//! etcd under load, or Coracle in its place: gRPC, the calls that etcd's own clients make.
 
+mod keys;
+mod ledger;
+
+use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use http::Uri;
 use tokio::time::Instant;
 
+use self::ledger::Ledger;
 use crate::delivery::{Deliveries, Mark};
 use crate::grpc::{Channel, Stream};
 use crate::protobuf::{self, Message};
 use crate::service;
 use crate::workload::{
-    Connections, KeyChoice, RENEWED_TTL, SESSION_TTL, Shape, Workload, fill_value, is_value_of, key_name,
-    share, told,
+    Connections, KeyChoice, RENEWED_TTL, SESSION_TTL, Shape, Workload, fill_value, is_value_of, share, told,
 };
 
 /// How long a client tries to take a message.
@@ -28,11 +33,13 @@ pub struct Etcd {
     /// Of the messages of this measurement. A queue of its own: keys that were deleted stay in etcd's index until they are
     /// compacted, and the search for the first message passes all of those before it.
     queue: String,
+    ledger: Rc<RefCell<Ledger>>,
 }
 
 pub struct Client {
     channel: Channel,
     methods: Methods,
+    ledger: Rc<RefCell<Ledger>>,
     workload: Workload,
     shape: Shape,
     choice: KeyChoice,
@@ -40,6 +47,8 @@ pub struct Client {
     value: Vec<u8>,
     lock: String,
     lease: u64,
+    /// Seconds that its leases were asked for.
+    ttl: u64,
     /// Those of a client that renews very many, in the order in which they are due.
     leases: VecDeque<u64>,
     /// It makes what the other clients take.
@@ -49,10 +58,10 @@ pub struct Client {
     /// Of renewals, or of a watch.
     stream: Option<Stream>,
     number: usize,
-    /// Writes to what is watched.
+    /// Writes to what is watched, or updates.
     turn: u64,
     deliveries: Deliveries,
-    /// Of the client's own key, in compare-and-set.
+    /// Of the client's own key, or of the event that its watch told last.
     revision: u64,
     /// The key that stands for the lock while it is held.
     ownership: Vec<u8>,
@@ -80,7 +89,7 @@ impl Etcd {
             }
         }
         let queue = format!("queue/{:020}", SystemTime::now().duration_since(UNIX_EPOCH)?.as_nanos());
-        Ok(Self { nodes: nodes.to_vec(), connections, shared, shape, queue })
+        Ok(Self { nodes: nodes.to_vec(), connections, shared, shape, queue, ledger: Rc::default() })
     }
 
     pub const fn does(workload: Workload) -> bool {
@@ -110,6 +119,7 @@ impl service::Service for Etcd {
         let mut client = Client {
             methods: Methods::on(&channel)?,
             channel,
+            ledger: self.ledger.clone(),
             workload,
             shape: self.shape,
             choice: KeyChoice::new(number, self.shape.keys),
@@ -120,6 +130,7 @@ impl service::Service for Etcd {
                 _ => format!("bench-{number}"),
             },
             lease: 0,
+            ttl: 0,
             leases: VecDeque::new(),
             feeds: workload.cast(self.shape.clients).feeds(number),
             queue: match workload {
@@ -143,12 +154,16 @@ impl service::Service for Etcd {
         if workload == Workload::Watch || workload == Workload::WatchRate && !client.feeds {
             client.follow().await?;
         }
-        if workload == Workload::Cas {
+        if matches!(workload, Workload::Cas | Workload::Update) {
             client.key = format!("bench/cas/{number:04}");
             fill_value(&mut client.value, &client.key, client.shape.value_bytes);
             client.revision = client.put().await?;
         }
         Ok(client)
+    }
+
+    async fn audit(&self) -> Result<()> {
+        self.ledger.take().audit(&self.channel(0).await?, self.shape.value_bytes).await
     }
 }
 
@@ -183,6 +198,7 @@ impl service::Client for Client {
             Workload::Get => self.read(false).await,
             Workload::StaleGet => self.read(true).await,
             Workload::Cas => self.compare_and_set().await,
+            Workload::Update => self.update().await,
             Workload::Lock | Workload::LockContended => {
                 self.acquire().await?;
                 self.release().await
@@ -218,7 +234,7 @@ impl service::Client for Client {
     async fn recover(&mut self) -> Result<()> {
         self.stream = None;
         match self.workload {
-            Workload::Cas => self.revision = self.put().await?,
+            Workload::Cas | Workload::Update => self.revision = self.put().await?,
             Workload::Watch => self.follow().await?,
             Workload::WatchRate if !self.feeds => self.follow().await?,
             Workload::Lock | Workload::LockContended if !self.ownership.is_empty() => self.release().await?,
@@ -240,7 +256,8 @@ impl service::Client for Client {
 
 impl Client {
     async fn open_session(&mut self, ttl: Duration) -> Result<()> {
-        let grant = Message::default().number(1, ttl.as_secs());
+        self.ttl = ttl.as_secs();
+        let grant = Message::default().number(1, self.ttl);
         let answer = self.channel.unary(&self.methods.lease_grant, grant.as_bytes()).await?;
         self.lease = protobuf::number(&answer, 2)?;
         ensure!(self.lease != 0, "lease grant answered without an id");
@@ -253,15 +270,11 @@ impl Client {
         self.channel.unary(&self.methods.lease_revoke, revoke.as_bytes()).await.map(drop)
     }
 
-    async fn write(&mut self, key: u32) -> Result<()> {
-        key_name(&mut self.key, key);
-        fill_value(&mut self.value, &self.key, self.shape.value_bytes);
-        self.put().await.map(drop)
-    }
-
     /// Watch the prefix; the watch is there once its making is answered.
     async fn follow(&mut self) -> Result<()> {
         self.deliveries = Deliveries::default();
+        // A watch begins where its node is: one that lags would tell the last writes of the measurement before.
+        self.channel.unary(&self.methods.range, Message::default().bytes(1, b"watch/").as_bytes()).await?;
         let create = Message::default().bytes(1, b"watch/").bytes(2, b"watch0");
         let request = Message::default().message(1, &create);
         let pending = self.channel.stream(&self.methods.watch).await?;
@@ -274,7 +287,7 @@ impl Client {
     async fn write_and_be_told(&mut self) -> Result<()> {
         self.turn += 1;
         let mark = told(self.number, self.turn);
-        self.key = format!("watch/{:04}", self.number);
+        self.key = watched_key(self.number);
         fill_value(&mut self.value, &mark, self.shape.value_bytes);
         self.put().await?;
         let stream = self.stream.as_mut().context("no stream")?;
@@ -284,7 +297,7 @@ impl Client {
 
     async fn write_mark(&mut self, due: Instant) -> Result<()> {
         let mark = Mark { writer: self.number, turn: self.turn + 1, due };
-        self.key = format!("watch/{:04}", self.number);
+        self.key = watched_key(self.number);
         fill_value(&mut self.value, &mark.text(), self.shape.value_bytes);
         self.put().await?;
         self.turn += 1;
@@ -297,39 +310,16 @@ impl Client {
         while !self.deliveries.take()? {
             let answer = stream.receive().await?;
             for event in protobuf::each(&answer, 11) {
-                let value = protobuf::bytes(protobuf::bytes(event?, 2)?, 5)?;
-                self.deliveries.add(std::str::from_utf8(value)?)?;
+                let entry = protobuf::bytes(event?, 2)?;
+                let (revision, value) = (protobuf::number(entry, 3)?, protobuf::bytes(entry, 5)?);
+                ensure!(revision > self.revision, "a watch told revisions out of order");
+                self.revision = revision;
+                let mark = self.deliveries.add(std::str::from_utf8(value)?)?;
+                let whole = is_value_of(value, &mark.text(), self.shape.value_bytes);
+                let own = protobuf::bytes(entry, 1)? == watched_key(mark.writer).as_bytes();
+                ensure!(whole && own, "a watch told what was not written");
             }
         }
-        Ok(())
-    }
-
-    async fn put(&mut self) -> Result<u64> {
-        let put = Message::default().bytes(1, self.key.as_bytes()).bytes(2, &self.value);
-        let answer = self.channel.unary(&self.methods.put, put.as_bytes()).await?;
-        header_revision(&answer)
-    }
-
-    async fn read(&mut self, serializable: bool) -> Result<()> {
-        key_name(&mut self.key, self.choice.choose());
-        let range = Message::default().bytes(1, self.key.as_bytes()).number(7, u64::from(serializable));
-        let answer = self.channel.unary(&self.methods.range, range.as_bytes()).await?;
-        let entry = protobuf::bytes(&answer, 2)?;
-        let value = protobuf::bytes(entry, 5)?;
-        ensure!(is_value_of(value, &self.key, self.shape.value_bytes), "range answered another value");
-        Ok(())
-    }
-
-    /// Compares the modification revision (target 2 in field 6), then puts.
-    async fn compare_and_set(&mut self) -> Result<()> {
-        let key = self.key.as_bytes();
-        let compare = Message::default().number(2, 2).bytes(3, key).number(6, self.revision);
-        let put = Message::default().bytes(1, key).bytes(2, &self.value);
-        let then = Message::default().message(2, &put);
-        let txn = Message::default().message(1, &compare).message(2, &then);
-        let answer = self.channel.unary(&self.methods.txn, txn.as_bytes()).await?;
-        ensure!(protobuf::number(&answer, 2)? == 1, "compare-and-set was refused");
-        self.revision = header_revision(&answer)?;
         Ok(())
     }
 
@@ -391,7 +381,9 @@ impl Client {
             self.stream = Some(stream);
             answer
         };
-        ensure!(protobuf::number(&answer, 3)? > 0, "lease is gone");
+        let (lease, ttl) = (protobuf::number(&answer, 2)?, protobuf::number(&answer, 3)?);
+        ensure!(ttl > 0, "lease is gone");
+        ensure!((lease, ttl) == (self.lease, self.ttl), "keep-alive answered another lease or TTL");
         Ok(())
     }
 }
@@ -412,8 +404,6 @@ impl Methods {
     }
 }
 
-fn header_revision(answer: &[u8]) -> Result<u64> {
-    let revision = protobuf::number(protobuf::bytes(answer, 1)?, 3)?;
-    ensure!(revision > 0, "answer without a revision");
-    Ok(revision)
+fn watched_key(writer: usize) -> String {
+    format!("watch/{writer:04}")
 }

@@ -53,6 +53,7 @@ impl Channel {
         let (response, mut sender) = requests.send_request(request(method), false)?;
         sender.send_data(framed(message), true)?;
         let response = response.await?;
+        ensure!(response.status() == 200, "not an answer of grpc status={}", response.status().as_u16());
         check_status(response.headers(), false)?;
         let mut body = response.into_body();
         let mut received = BytesMut::new();

@@ -118,6 +118,9 @@ pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut(
         scene.count(format!("{} clients were not answered within {FAREWELL:?}", loops.len()));
     }
     drop(timeout(LEAVING, leaving.join_all()).await);
+    if let Err(error) = timeout(LEAVING, service.audit()).await.context("no answer").flatten() {
+        scene.count(format!("afterwards: {error:#}"));
+    }
     let latencies = scene.latencies.borrow().clone();
     let errors = scene.errors.take();
     Ok(Tally { latencies, window, errors })
@@ -139,7 +142,7 @@ pub async fn prepare<S: Service>(service: &S, found: Found, shape: Shape) -> Res
     while let Some(written) = writers.join_next().await {
         written?.context("make what the measurement finds")?;
     }
-    Ok(())
+    service.audit().await.context("read back what was made")
 }
 
 async fn repeat<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<Scene>) -> C {

@@ -1,5 +1,6 @@
 //! Coracle's load generator: one service under load, or two of them in turn.
 
+mod as_etcd;
 mod cluster;
 mod compare;
 mod coracle;
@@ -58,6 +59,8 @@ enum Command {
     Run(Run),
     /// Start clusters on this machine and measure them in turn, A B A B
     Compare(Compare),
+    /// Coracle in the place of etcd: the same gRPC calls of both in turn, held against the targets
+    AsEtcd(as_etcd::AsEtcd),
     /// The tail of latency at half the peak, during checkpoints, snapshots, compaction, and with a follower that stands still
     Tail(tail::Tail),
     /// Ten times the peak: what is still done, refused, and kept
@@ -71,7 +74,7 @@ enum Command {
         #[arg(long)]
         into: Option<PathBuf>,
     },
-    /// Fetch the programs that Coracle is compared with
+    /// Build the etcd that Coracle is compared with from its module; needs Go
     FetchPeers {
         #[arg(long)]
         cache: Option<PathBuf>,
@@ -260,12 +263,13 @@ async fn obey(command: Command) -> Result<()> {
             programs.insert(0, ours);
             run_clusters(&programs, &compare.load, &compare.programs, compare.pairs).await
         }
+        Command::AsEtcd(options) => as_etcd::run(options).await,
         Command::Tail(options) => tail::run(options).await,
         Command::Overload(options) => overload::run(options).await,
         Command::Steady(run) => run_steadily(&run).await,
         Command::Table { file, into } => print_table(&file, into.as_deref()),
         Command::FetchPeers { cache } => {
-            println!("{}", peers::fetch(&cache.unwrap_or_else(peers::cache))?.display());
+            println!("{}", peers::fetch(&cache.unwrap_or_else(peers::cache), peers::go)?.display());
             Ok(())
         }
     }
@@ -370,11 +374,7 @@ impl LoadOptions {
     }
 
     fn file(&self) -> Result<Option<File>> {
-        let open = |path: &PathBuf| {
-            let file = OpenOptions::new().create(true).append(true).open(path);
-            file.with_context(|| format!("open {}", path.display()))
-        };
-        self.json.as_ref().map(open).transpose()
+        self.json.as_deref().map(appended).transpose()
     }
 }
 
@@ -432,6 +432,14 @@ impl ServiceName {
             Self::Nats => "NATS JetStream, no fsync",
         }
     }
+}
+
+fn appended(path: &Path) -> Result<File> {
+    OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(path)
+        .with_context(|| format!("open {}", path.display()))
 }
 
 fn existing(path: &Path) -> Result<PathBuf> {

@@ -107,7 +107,7 @@ pub fn publish(record: &Record, file: Option<&mut File>) -> Result<()> {
 fn summary(record: &Record) -> String {
     let latency = record.latency_us;
     let mut text = format!(
-        "{:<10} {:<15} C={:<4} over {:<3} {:>9}/s  p50 {:>6} p90 {:>6} p99 {:>6} max {:>7} µs  server {} µs  generator {:.0} µs  rss {:?} MiB  (stolen {:.0} %, foreign {:.0} %, bystander {:.0} %)\n",
+        "{:<19} {:<15} C={:<4} over {:<3} {:>9}/s  p50 {:>6} p90 {:>6} p99 {:>6} max {:>7} µs  server {} µs  generator {:.0} µs  rss {:?} MiB  (stolen {:.0} %, foreign {:.0} %, bystander {:.0} %)\n",
         record.service,
         record.workload.name(),
         record.clients,

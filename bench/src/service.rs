@@ -15,6 +15,11 @@ pub trait Service {
     /// A client that will repeat its part of the workload ([`Workload::cast`]); clients are spread over the nodes by
     /// their number.
     async fn client(&self, workload: Workload, number: usize) -> Result<Self::Client>;
+
+    /// When all clients have ended: holds what the service has against what they were told.
+    async fn audit(&self) -> Result<()> {
+        Ok(())
+    }
 }
 
 pub trait Client {

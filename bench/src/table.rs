@@ -257,15 +257,15 @@ pub fn median(values: &[f64]) -> f64 {
     }
 }
 
-fn smallest(values: &[f64]) -> f64 {
+pub fn smallest(values: &[f64]) -> f64 {
     values.iter().copied().fold(f64::INFINITY, f64::min)
 }
 
-fn largest(values: &[f64]) -> f64 {
+pub fn largest(values: &[f64]) -> f64 {
     values.iter().copied().fold(f64::NEG_INFINITY, f64::max)
 }
 
-fn millis(us: f64) -> String {
+pub fn millis(us: f64) -> String {
     format!("{:.2} ms", us / 1000.0)
 }
 

@@ -22,6 +22,8 @@ pub enum Workload {
     Mixed,
     /// Replace a key that each client has to itself, if it is still at the revision last seen.
     Cas,
+    /// The same by the transaction that Kubernetes sends to etcd, which reads the key if it is refused; one in twenty is.
+    Update,
     /// Acquire and release a lock that each client has to itself, under one session.
     Lock,
     /// All clients want the same lock: one operation is one hand-over.
@@ -60,6 +62,7 @@ impl Workload {
             Self::StaleGet => "stale-get",
             Self::Mixed => "mixed",
             Self::Cas => "cas",
+            Self::Update => "update",
             Self::Lock => "lock",
             Self::LockContended => "lock-contended",
             Self::Renew => "renew",
@@ -83,6 +86,7 @@ impl Workload {
             Self::StaleGet => "stale get",
             Self::Mixed => "nine linearizable gets, one put",
             Self::Cas => "compare-and-set",
+            Self::Update => "transaction as Kubernetes sends it",
             Self::Lock => "lock + release, distinct locks",
             Self::LockContended => "one contended lock, hand-overs",
             Self::Renew => "session renewals",
@@ -321,6 +325,9 @@ impl KeyChoice {
         u32::try_from((self.state >> 33) % u64::from(self.keys)).expect("smaller than a u32")
     }
 }
+
+/// Of so many of [`Workload::Update`] one compares with a revision that is outdated.
+pub const OUTDATED_EVERY: u64 = 20;
 
 /// So many messages in a batch.
 pub const BATCH: usize = 100;

@@ -1,158 +1,63 @@
-//! A server that answers as etcd does, for queues, watches and leases.
+//! The gRPC client against the fake etcd: what it sends, and which wrong answers it finds.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use tokio::net::{TcpListener, TcpStream};
+use anyhow::Result;
+use tokio::time::Instant;
 
+use super::fake_etcd::{Fault, Shared, serve};
+use crate::delivery::WRITERS;
 use crate::etcd::Etcd;
-use crate::grpc::take_message;
-use crate::load::{Plan, Tally, offer};
-use crate::protobuf::{self, Message};
-use crate::workload::{Connections, Shape, Workload};
+use crate::load::{Plan, Tally, offer, prepare};
+use crate::service::{Client, Service};
+use crate::workload::{Connections, Found, Shape, Workload};
 
 const SHAPE: Shape = Shape { clients: 4, keys: 20, value_bytes: 60, sessions: 10 };
 
-#[derive(Default)]
-struct State {
-    revision: u64,
-    /// Key to its revision and value.
-    keys: BTreeMap<Vec<u8>, (u64, Vec<u8>)>,
-    /// All puts, in order.
-    puts: Vec<(Vec<u8>, Vec<u8>)>,
-    deleted: u64,
-    /// What somebody tried to take.
-    tries: u64,
-    longest: usize,
-    leases: u64,
-    opened: u64,
-    /// Lease to how often it was renewed.
-    renewed: BTreeMap<u64, u64>,
+fn against<T>(
+    state: &Shared,
+    shape: Shape,
+    connections: Connections,
+    work: impl AsyncFnOnce(Etcd) -> T,
+) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    tokio::task::LocalSet::new().block_on(&runtime, async {
+        work(Etcd::open(&[serve(state.clone()).await], shape, connections).await.unwrap()).await
+    })
 }
 
-type Shared = Rc<RefCell<State>>;
+fn faulty(fault: Option<Fault>) -> Shared {
+    let state = Shared::default();
+    state.borrow_mut().fault = fault;
+    state
+}
 
-async fn converse(stream: TcpStream, state: Shared) {
-    let mut connection = h2::server::handshake(stream).await.unwrap();
-    while let Some(Ok((request, mut respond))) = connection.accept().await {
-        let state = state.clone();
-        tokio::task::spawn_local(async move {
-            let method = request.uri().path().to_owned();
-            let mut body = request.into_body();
-            let mut received = BytesMut::new();
-            let mut sender = respond.send_response(http::Response::new(()), false).unwrap();
-            while let Some(Ok(chunk)) = body.data().await {
-                let _ = body.flow_control().release_capacity(chunk.len());
-                received.extend_from_slice(&chunk);
-                while let Some(message) = take_message(&mut received).unwrap() {
-                    if method == "/etcdserverpb.Watch/Watch" {
-                        return tell(&mut sender, &state).await;
-                    }
-                    let answer = state.borrow_mut().answer(&method, &message);
-                    if sender.send_data(framed(&answer), false).is_err() {
-                        return;
-                    }
-                }
+/// Forty operations of one client, and the audit after them.
+fn steps(workload: Workload, state: &Shared) -> Result<()> {
+    against(state, SHAPE, Connections::Each, async |service| {
+        if workload == Workload::Get {
+            let mut writer = service.client(Workload::Put, 0).await?;
+            for key in 0..SHAPE.keys {
+                writer.prepare(key).await?;
             }
-            let status = (http::HeaderName::from_static("grpc-status"), "0".parse().unwrap());
-            let _ = sender.send_trailers(http::HeaderMap::from_iter([status]));
-        });
-    }
-}
-
-fn framed(message: &Message) -> Bytes {
-    let mut frame = BytesMut::new();
-    frame.put_u8(0);
-    frame.put_u32(u32::try_from(message.as_bytes().len()).unwrap());
-    frame.put_slice(message.as_bytes());
-    frame.freeze()
-}
-
-/// That the watch is made, then what is put; several events an answer, if there are.
-async fn tell(sender: &mut h2::SendStream<Bytes>, state: &Shared) {
-    let mut from = state.borrow().puts.len();
-    let mut answer = Message::default().number(3, 1);
-    while sender.send_data(framed(&answer), false).is_ok() {
-        while state.borrow().puts.len() == from {
-            tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        answer = Message::default();
-        for (key, value) in &state.borrow().puts[from..] {
-            let event = Message::default().message(2, &Message::default().bytes(1, key).bytes(5, value));
-            answer = answer.message(11, &event);
+        let mut client = service.client(workload, WRITERS).await?;
+        if workload == Workload::WatchRate {
+            let mut writer = service.client(workload, 0).await?;
+            for _ in 0..40 {
+                writer.step(Instant::now()).await?;
+            }
         }
-        from = state.borrow().puts.len();
-    }
-}
-
-impl State {
-    fn answer(&mut self, method: &str, message: &[u8]) -> Message {
-        let bytes = |field| protobuf::bytes(message, field).unwrap();
-        let number = |field| protobuf::number(message, field).unwrap();
-        let header = |revision| Message::default().message(1, &Message::default().number(3, revision));
-        match method {
-            "/etcdserverpb.KV/Put" => {
-                self.revision += 1;
-                self.keys.insert(bytes(1).to_vec(), (self.revision, bytes(2).to_vec()));
-                self.puts.push((bytes(1).to_vec(), bytes(2).to_vec()));
-                self.longest = self.longest.max(self.keys.len());
-                header(self.revision)
-            }
-            "/etcdserverpb.KV/Range" => {
-                assert_eq!(number(3), 1, "the first key is asked for");
-                let first = self.keys.range(bytes(1).to_vec()..bytes(2).to_vec()).next();
-                first.map_or_else(Message::default, |(key, (revision, _))| {
-                    Message::default().message(2, &Message::default().bytes(1, key).number(3, *revision))
-                })
-            }
-            "/etcdserverpb.KV/Txn" => {
-                let compare = bytes(1);
-                let key = protobuf::bytes(compare, 3).unwrap();
-                assert_eq!(protobuf::bytes(protobuf::bytes(bytes(2), 3).unwrap(), 1).unwrap(), key);
-                let expected = protobuf::number(compare, 6).unwrap();
-                self.tries += 1;
-                // At the first try, too, another was faster.
-                let there = self.keys.get(key).is_some_and(|(revision, _)| *revision == expected);
-                let taken = there && self.tries > 1 && self.keys.remove(key).is_some();
-                self.deleted += u64::from(taken);
-                Message::default().number(2, u64::from(taken))
-            }
-            "/etcdserverpb.Lease/LeaseGrant" => {
-                assert_eq!(number(1), 60);
-                self.opened += 1;
-                self.leases += 1;
-                Message::default().number(2, self.opened)
-            }
-            "/etcdserverpb.Lease/LeaseKeepAlive" => {
-                *self.renewed.entry(number(1)).or_default() += 1;
-                Message::default().number(3, 60)
-            }
-            "/etcdserverpb.Lease/LeaseRevoke" => {
-                self.leases -= 1;
-                Message::default()
-            }
-            other => panic!("{other} is not asked for"),
+        for _ in 0..40 {
+            client.step(Instant::now()).await?;
         }
-    }
+        service.audit().await
+    })
 }
 
 fn load(workload: Workload, rate: Option<f64>, connections: Connections) -> (Tally, Shared) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let state = Shared::default();
-    let server = state.clone();
-    let tally = tokio::task::LocalSet::new().block_on(&runtime, async {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let nodes = [listener.local_addr().unwrap().to_string()];
-        tokio::task::spawn_local(async move {
-            loop {
-                let (stream, _) = listener.accept().await.unwrap();
-                tokio::task::spawn_local(converse(stream, server.clone()));
-            }
-        });
-        let service = Etcd::open(&nodes, SHAPE, connections).await.unwrap();
+    let tally = against(&state, SHAPE, connections, async |service| {
         let (warmup, window) = (Duration::from_millis(20), Duration::from_millis(300));
         offer(&service, Plan { workload, shape: SHAPE, warmup, window, rate }, || {}).await.unwrap()
     });
@@ -186,5 +91,95 @@ fn every_watch_of_etcd_tells_every_write() {
 fn each_of_many_leases_is_renewed_and_revoked() {
     let (_, state) = load(Workload::RenewMany, Some(1000.0), Connections::Each);
     let state = state.borrow();
-    assert_eq!((state.opened, state.leases, state.renewed.len()), (10, 0, 10));
+    assert_eq!((state.opened, state.leases, state.renewed.len(), state.ttl), (10, 0, 10, 60));
+}
+
+#[test]
+fn right_answers_pass() {
+    use Workload::{Cas, Get, Put, Renew, Update, WatchRate};
+    for workload in [Put, Get, Cas, Update, Renew, WatchRate] {
+        steps(workload, &Shared::default()).unwrap_or_else(|error| panic!("{workload:?}: {error:#}"));
+    }
+}
+
+#[test]
+fn wrong_answers_are_named() {
+    for (workload, fault, told) in [
+        (Workload::Put, Fault::RevisionStands, "a revision that was told before"),
+        (Workload::Put, Fault::KeepsNothing, "keys that were written are gone"),
+        (Workload::Put, Fault::KeepsTheFirst, "not as its last write left it"),
+        (Workload::Put, Fault::CutsValues, "another value than was written"),
+        (Workload::Get, Fault::KeepsNothing, "did not find its key"),
+        (Workload::Get, Fault::CutsValues, "range answered another value"),
+        (Workload::Get, Fault::ReadsThePast, "answered from the past"),
+        (Workload::Update, Fault::ComparesTrue, "outdated revision was taken"),
+        (Workload::Update, Fault::ComparesFalse, "newest revision was refused"),
+        (Workload::Update, Fault::PutsWhenRefused, "did not find the last one"),
+        (Workload::Update, Fault::CutsValues, "did not find the last one"),
+        (Workload::Renew, Fault::RenewsAnother, "another lease or TTL"),
+        (Workload::Renew, Fault::RenewsShorter, "another lease or TTL"),
+        (Workload::WatchRate, Fault::TellsTwice, "revisions out of order"),
+        (Workload::WatchRate, Fault::SkipsEvents, "twice or not at all"),
+        (Workload::WatchRate, Fault::CutsValues, "what was not written"),
+    ] {
+        let outcome = format!("{:?}", steps(workload, &faulty(Some(fault))));
+        assert!(outcome.contains(told), "{workload:?}, {fault:?}: {outcome}");
+    }
+}
+
+#[test]
+fn writes_at_the_same_time_may_not_share_a_revision() {
+    let failure = against(&faulty(Some(Fault::RevisionStands)), SHAPE, Connections::Each, async |service| {
+        let mut one = service.client(Workload::Put, 0).await.unwrap();
+        let mut other = service.client(Workload::Put, 1).await.unwrap();
+        tokio::try_join!(one.prepare(0), other.prepare(1)).unwrap();
+        service.audit().await.unwrap_err()
+    });
+    assert_eq!(failure.to_string(), "two writes answered one revision");
+}
+
+/// A follower of etcd told a new watch the last write of the load before, which was counted as an error.
+#[test]
+fn a_watch_begins_after_all_that_was_written_before() {
+    let state = Shared::default();
+    steps(Workload::Put, &state).unwrap();
+    state.borrow_mut().lags_at = Some(39);
+    steps(Workload::WatchRate, &state).unwrap();
+}
+
+#[test]
+fn one_update_in_twenty_is_refused_and_reads() {
+    let state = Shared::default();
+    steps(Workload::Update, &state).unwrap();
+    let state = state.borrow();
+    // The first put makes the key.
+    assert_eq!((state.tries, state.puts.len(), state.ranges), (40, 1 + 38, 2));
+}
+
+#[test]
+fn what_is_prepared_is_read_back_page_by_page() {
+    let shape = Shape { keys: 70, value_bytes: 8000, ..SHAPE };
+    let fill = |state: &Shared| {
+        against(state, shape, Connections::Each, async |service| prepare(&service, Found::Keys, shape).await)
+    };
+    let state = Shared::default();
+    fill(&state).unwrap();
+    assert_eq!((state.borrow().keys.len(), state.borrow().ranges), (70, 3));
+    let failure = fill(&faulty(Some(Fault::KeepsNothing))).unwrap_err();
+    assert!(format!("{failure:#}").ends_with("are gone count=70"), "{failure:#}");
+}
+
+#[test]
+fn a_load_ends_with_the_audit() {
+    let state = faulty(Some(Fault::KeepsNothing));
+    let tally = against(&state, SHAPE, Connections::Each, async |service| {
+        service.client(Workload::Put, 0).await.unwrap().prepare(0).await.unwrap();
+        let (warmup, window) = (Duration::ZERO, Duration::from_millis(1));
+        let plan = Plan { workload: Workload::Renew, shape: SHAPE, warmup, window, rate: None };
+        offer(&service, plan, || {}).await.unwrap()
+    });
+    assert_eq!(
+        tally.errors.keys().collect::<Vec<_>>(),
+        ["afterwards: keys that were written are gone count=1"]
+    );
 }

@@ -3,9 +3,12 @@
 mod clusters;
 mod etcd;
 mod fake;
+mod fake_etcd;
 mod formats;
 mod happenings;
 mod loads;
 mod others;
+mod peers;
 mod steadiness;
 mod tables;
+mod targets;

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::record::Record;
 use crate::table::{grouped, median, parse, ratio_cell, ratios, render, replace_in};
 
-fn record(campaign: &str, service: &str, pair: u32, per_second: f64) -> String {
+pub fn record(campaign: &str, service: &str, pair: u32, per_second: f64) -> String {
     json!({
         "campaign": campaign, "date": format!("{campaign}T00:00:0{pair}Z"), "commit": "abc",
         "machine": {"cpu": "Abacus", "cores": 2, "memory_gib": 4, "kernel": "6.1", "filesystem": "ext4"},

@@ -1,0 +1,83 @@
+//! What all clients of one measurement were told, against which each later answer is held.
+
+use std::collections::HashMap;
+
+use anyhow::{Result, ensure};
+
+use crate::grpc::Channel;
+use crate::protobuf::{self, Message};
+use crate::workload::is_value_of;
+
+/// Of one answer, when keys are read back.
+const PAGE_BYTES: usize = 1 << 18;
+
+#[derive(Default)]
+pub struct Ledger {
+    /// The highest revision that anybody was told: no call that begins now may answer from before it.
+    pub newest: u64,
+    /// Of all writes.
+    revisions: Vec<u64>,
+    /// The numbered keys that were written, each with the revision of its last write.
+    keys: HashMap<Vec<u8>, u64>,
+}
+
+impl Ledger {
+    /// A write that began when `floor` was the newest revision.
+    pub fn wrote(&mut self, floor: u64, revision: u64) -> Result<()> {
+        ensure!(revision > floor, "a write answered a revision that was told before it began");
+        self.newest = self.newest.max(revision);
+        self.revisions.push(revision);
+        Ok(())
+    }
+
+    /// A linearizable read that began when `floor` was the newest revision.
+    pub fn read(&mut self, floor: u64, revision: u64) -> Result<()> {
+        ensure!(revision >= floor, "a linearizable read answered from the past");
+        self.newest = self.newest.max(revision);
+        Ok(())
+    }
+
+    /// The key is to be found at this revision in the end, unless it is written again.
+    pub fn expect(&mut self, key: &[u8], revision: u64) {
+        match self.keys.get_mut(key) {
+            Some(last) => *last = revision.max(*last),
+            None => drop(self.keys.insert(key.to_vec(), revision)),
+        }
+    }
+
+    /// When nobody writes any more: no two writes had one revision, and each key is as its last write left it.
+    pub async fn audit(mut self, channel: &Channel, value_bytes: usize) -> Result<()> {
+        self.revisions.sort_unstable();
+        ensure!(self.revisions.windows(2).all(|two| two[0] != two[1]), "two writes answered one revision");
+        let (Some(first), Some(last)) = (self.keys.keys().min(), self.keys.keys().max()) else {
+            return Ok(());
+        };
+        let (mut from, end) = (first.clone(), after(last));
+        let limit = (PAGE_BYTES / (value_bytes + 64)).max(1) as u64;
+        let method = channel.method("/etcdserverpb.KV/Range")?;
+        loop {
+            let range = Message::default().bytes(1, &from).bytes(2, &end).number(3, limit);
+            let answer = channel.unary(&method, range.as_bytes()).await?;
+            let mut empty = true;
+            for entry in protobuf::each(&answer, 2) {
+                let entry = entry?;
+                let key = protobuf::bytes(entry, 1)?;
+                ensure!(*key >= *from, "a range answered keys out of order");
+                (from, empty) = (after(key), false);
+                let Some(revision) = self.keys.remove(key) else { continue };
+                ensure!(protobuf::number(entry, 3)? == revision, "a key is not as its last write left it");
+                let whole = is_value_of(protobuf::bytes(entry, 5)?, std::str::from_utf8(key)?, value_bytes);
+                ensure!(whole, "a key has another value than was written");
+            }
+            if empty || protobuf::number(&answer, 3)? == 0 {
+                ensure!(self.keys.is_empty(), "keys that were written are gone count={}", self.keys.len());
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// The first key behind this one.
+fn after(key: &[u8]) -> Vec<u8> {
+    [key, b"\0"].concat()
+}
