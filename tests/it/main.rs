@@ -57,4 +57,5 @@ mod traces;
 mod trio;
 mod unread;
 mod upgrade;
+mod v2;
 mod watch;

@@ -46,3 +46,4 @@ mod topic_model;
 mod topic_properties;
 mod topic_words;
 mod traps;
+mod v2_model;

@@ -23,4 +23,5 @@ mod streams;
 mod subscriptions;
 mod tls;
 mod topics;
+mod v2;
 mod waits;
