@@ -183,6 +183,9 @@ pub struct Session {
     pub id: SessionId,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// Who opened it: the name in a client certificate, or `anonymous`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
     pub state: SessionState,
     pub ttl: Span,
     /// Time left as the leader sees it; absent where it is not known.

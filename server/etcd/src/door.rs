@@ -2,7 +2,7 @@
 
 use coracle_app::App;
 use coracle_store::Principal;
-use http::header;
+use http::{HeaderValue, Version, header};
 
 use crate::message::{Request, Response};
 use crate::methods::{self, Method};
@@ -24,8 +24,7 @@ enum Door {
 #[must_use]
 pub fn route(request: &Request) -> Option<Route> {
     let path = request.uri().path();
-    let content_type = request.headers().get(header::CONTENT_TYPE);
-    if content_type.is_some_and(|named| named.as_bytes().starts_with(b"application/grpc")) {
+    if is_grpc(request) {
         return Some(Route(Door::Grpc(methods::by_grpc(path))));
     }
     if let Some(rest) =
@@ -37,6 +36,13 @@ pub fn route(request: &Request) -> Option<Route> {
         return Some(Route(Door::V2(route)));
     }
     (path == "/health").then_some(Route(Door::Health))
+}
+
+/// Only by HTTP/2, which a browser speaks with nobody whose certificate is not for the name that it has asked for.
+fn is_grpc(request: &Request) -> bool {
+    let named = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let rest = named.and_then(|named| named.strip_prefix(b"application/grpc"));
+    request.version() == Version::HTTP_2 && matches!(rest, Some([] | [b'+' | b';', ..]))
 }
 
 impl Route {
@@ -55,6 +61,12 @@ impl Route {
     #[must_use]
     pub fn is_open_to_browsers(self) -> bool {
         !matches!(self.0, Door::Grpc(_))
+    }
+
+    /// Whether the time of its answer is that of a wait, which says nothing of the node.
+    #[must_use]
+    pub fn waits(self) -> bool {
+        matches!(self.0, Door::Grpc(Some(method)) | Door::Json(Some(method)) if method.waits())
     }
 
     /// Answer the request. It takes its own place among those that are worked on.

@@ -122,6 +122,10 @@ pub fn by_json(path: &str) -> Option<&'static Method> {
 }
 
 impl Method {
+    pub fn waits(&self) -> bool {
+        matches!(self.json, "/v3/lock/lock" | "/v3/election/campaign")
+    }
+
     /// What gives something back or keeps it alive is taken even at overload, and so is what operators look at.
     pub fn is_always_taken(&self) -> bool {
         let verbs = [

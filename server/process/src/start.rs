@@ -260,6 +260,7 @@ fn etcd(request: &coracle_etcd::Request) -> Option<Visit> {
     Some(Visit {
         route: route.name(),
         is_open_to_browsers: route.is_open_to_browsers(),
+        waits: route.waits(),
         answer: Box::new(move |app, principal, request| Box::pin(route.answer(app, principal, request))),
     })
 }

@@ -33,6 +33,9 @@ async fn both_ports_speak_grpc_under_any_name_and_json_under_their_own() {
     {
         assert_eq!(grpc(&own, method, message).await.0, status, "{method}");
     }
+    // A page whose name has come to mean this machine can send that, by HTTP/1.1.
+    let page = cluster.nodes[0].http().post("/etcdserverpb.KV/Put", "").header("host", "another.example");
+    page.header("content-type", "application/grpc").expect(421).await;
     named.post("/v3/kv/range", "{}").expect(421).await;
     own.post("/v3/kv/put", "{}")
         .header("origin", "http://another.example")

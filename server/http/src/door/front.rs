@@ -4,7 +4,7 @@ use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use coracle_api::{Code, PROBLEM_JSON, Problem, Retry};
 use coracle_app::Admitted;
@@ -139,7 +139,11 @@ async fn visited(edge: &Edge, visit: Visit, request: Request, peer: &Peer) -> Re
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     let status = response.extensions().get().copied().unwrap_or(response.status());
-    edge.metrics.answered(visit.route, &method, status, started.elapsed());
+    let took = started.elapsed();
+    edge.metrics.answered(visit.route, &method, status, if visit.waits { Duration::ZERO } else { took });
+    if visit.waits {
+        edge.metrics.waits.observe(took.as_secs_f64());
+    }
     if let Some(account) = &mut account {
         (account.route, account.status) = (visit.route, Some(status));
     }

@@ -27,6 +27,8 @@ pub struct Visit {
     pub route: &'static str,
     /// Its `Host` and `Origin` are checked.
     pub is_open_to_browsers: bool,
+    /// Its time is counted as that of a wait.
+    pub waits: bool,
     /// An answer whose status does not say how it has ended has another one among its extensions.
     pub answer:
         Box<dyn FnOnce(App, Principal, Request) -> BoxFuture<'static, http::Response<GuestBody>> + Send>,

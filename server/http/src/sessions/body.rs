@@ -21,6 +21,7 @@ pub fn session(shown: Shown) -> api::Session {
     api::Session {
         id: wire::session(session.id),
         name: wire::optional(&session.name),
+        owner: wire::optional(&session.owner.0),
         state: state(&session, valid_for),
         ttl: Span::from_millis_saturating(session.ttl.0),
         valid_for: valid_for.map(Span::from),
