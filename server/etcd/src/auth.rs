@@ -1,7 +1,5 @@
 //! ① ⑦ The service Auth, as an etcd answers that has no user and no role.
 
-#![expect(clippy::unused_async, reason = "as every method")]
-
 use tonic::Code::FailedPrecondition;
 
 use crate::call::{Answer, Call};

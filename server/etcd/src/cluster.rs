@@ -74,7 +74,6 @@ pub async fn promote(call: Call, request: MemberRequest) -> Answer<Members> {
     }
 }
 
-#[expect(clippy::unused_async, reason = "as every method")]
 pub async fn update(_: Call, _: Nothing) -> Answer<Bare> {
     Err(errors::unsupported("a member tells its own address: start it with --advertise-peer"))
 }

@@ -1,7 +1,5 @@
 //! ① ⑦ The service Maintenance, and the checks of health.
 
-#![expect(clippy::unused_async, reason = "as every method")]
-
 use coracle_app::etcd::{VERSION, kv};
 use coracle_app::{App, cluster, health, member};
 use coracle_store::Revision;

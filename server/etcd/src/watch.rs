@@ -123,7 +123,7 @@ impl Open {
     fn tell(&mut self, told: Told) {
         match told {
             Told::Progress { id, revision } => {
-                self.unsent.push_back(self.answer(id.unwrap_or(NO_WATCH), revision))
+                self.unsent.push_back(self.answer(id.unwrap_or(NO_WATCH), revision));
             }
             Told::Compacted { id, oldest } => {
                 // No revision in its header: a client that went on from there would miss what lies between.

@@ -1,6 +1,5 @@
 //! etcd's rules beside a model that copies all keys for each revision, through checkpoints that fail and restarts.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_store::command::{Comparison, Expiry, UpdateSession};
@@ -74,9 +73,9 @@ impl Node {
         }
         let mut loader = Loader::new(Box::new(NoProgram));
         self.rows.iter().for_each(|((table, key), value)| loader.row(*table, key, value).unwrap());
-        let loaded = loader.finish().unwrap();
-        assert!(loaded.rows() == self.store.rows());
-        self.store = loaded;
+        let again = loader.finish().unwrap();
+        assert!(again.rows() == self.store.rows());
+        self.store = again;
     }
 }
 
@@ -119,11 +118,11 @@ fn seen(done: &coracle_store::etcd::Transacted, all: &mut Vec<Seen>) {
     for (_, stepped) in &done.steps {
         match stepped {
             Stepped::Range(found) => {
-                all.push(Seen::Items(found.items.iter().map(item).collect(), found.count, found.more))
+                all.push(Seen::Items(found.items.iter().map(item).collect(), found.count, found.more));
             }
             Stepped::Put(previous) => all.push(Seen::Items(previous.iter().map(item).collect(), 0, false)),
             Stepped::Delete(count, previous) => {
-                all.push(Seen::Items(previous.iter().map(item).collect(), *count, false))
+                all.push(Seen::Items(previous.iter().map(item).collect(), *count, false));
             }
             Stepped::Nested(done) => seen(done, all),
         }
@@ -136,7 +135,7 @@ struct Model {
     leases: BTreeSet<SessionId>,
     floor: u64,
     /// Also if the key went again.
-    has_put: Cell<bool>,
+    has_put: bool,
 }
 
 impl Model {
@@ -195,7 +194,7 @@ impl Model {
     }
 
     /// `None`: it is refused.
-    fn transact(&self, transaction: &Transaction, now: &mut Items, all: &mut Vec<Seen>) -> Option<()> {
+    fn transact(&mut self, transaction: &Transaction, now: &mut Items, all: &mut Vec<Seen>) -> Option<()> {
         let (succeeded, next) = (transaction.compares.iter().all(|it| self.holds(it)), self.revision() + 1);
         all.push(Seen::Branch(succeeded));
         for step in if succeeded { &transaction.then } else { &transaction.otherwise } {
@@ -211,7 +210,7 @@ impl Model {
                     let value = value.as_ref().map(|it| it.to_vec()).or_else(|| Some(before.clone()?.0))?;
                     let (created, version) =
                         before.as_ref().map_or((next, 1), |it| (it.1, it.3 + u64::from(it.2 != next)));
-                    self.has_put.set(true);
+                    self.has_put = true;
                     now.insert(key.clone(), (value, created, next, version, *lease));
                     all.push(Seen::Items(before.map(|it| (key.clone(), it)).into_iter().collect(), 0, false));
                 }
@@ -228,7 +227,7 @@ impl Model {
 
     fn ask(&mut self, ask: &Ask) -> Option<Vec<Seen>> {
         let (mut now, mut all) = (self.now().clone(), Vec::new());
-        self.has_put.set(false);
+        self.has_put = false;
         match ask {
             Ask::Transact(transaction) => self.transact(transaction, &mut now, &mut all)?,
             Ask::Grant(id, _) => self.leases.insert(*id).then_some(())?,
@@ -236,7 +235,7 @@ impl Model {
             Ask::Compact(to) => (self.floor < to.0 && to.0 <= self.revision()).then(|| self.floor = to.0)?,
             Ask::Leap(_) => unreachable!("it has a test of its own"),
         }
-        if now != *self.now() || self.has_put.take() {
+        if now != *self.now() || self.has_put {
             self.past.push(now);
         }
         Some(all)
@@ -308,7 +307,7 @@ proptest! {
 
     #[test]
     fn answers_and_revisions_are_those_of_the_model(asks in vec((any_ask(), 0..6_u8), 1..50)) {
-        let (mut node, mut model) = (Node::new(), Model { past: vec![Items::new(); 2], leases: BTreeSet::new(), floor: 0, has_put: Cell::default() });
+        let (mut node, mut model) = (Node::new(), Model { past: vec![Items::new(); 2], leases: BTreeSet::new(), floor: 0, has_put: false });
         for (ask, then) in asks {
             let (expected, reply) = (model.ask(&ask), node.ask(ask.clone()));
             let answered = reply.result.as_ref().ok().map(|outcome| {

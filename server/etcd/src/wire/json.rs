@@ -122,9 +122,9 @@ impl Json for i32 {
     }
 
     fn read(value: &Value, names: &[&str]) -> Result<Self, String> {
-        let named =
+        let found =
             (0..).zip(names).find(|(_, name)| value.as_str().is_some_and(|it| it.eq_ignore_ascii_case(name)));
-        let number = named.map(|(number, _)| number).or_else(|| i64::read(value, &[]).ok()?.try_into().ok());
+        let number = found.map(|(number, _)| number).or_else(|| i64::read(value, &[]).ok()?.try_into().ok());
         number.ok_or_else(|| not(&format!("one of {}", names.join(", ")), value))
     }
 

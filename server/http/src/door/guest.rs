@@ -58,7 +58,7 @@ impl http_body::Body for Relayed {
             let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
             match frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
                 Some(bytes) if bytes.len() > SMALL => {
-                    self.rest = Some(self.edge.unsent.keep(bytes.clone(), 0))
+                    self.rest = Some(self.edge.unsent.keep(bytes.clone(), 0));
                 }
                 _ => return Poll::Ready(frame),
             }
