@@ -129,7 +129,7 @@ func (d jsonDoor) send(ctx context.Context, verb, path string, body []byte) (*ht
 }
 
 func withHead(a answer, response *http.Response) answer {
-	a["http"] = answer{"status": response.StatusCode, "type": response.Header.Get("Content-Type")}
+	a["http"] = map[string]any{"status": response.StatusCode, "type": response.Header.Get("Content-Type")}
 	return a
 }
 

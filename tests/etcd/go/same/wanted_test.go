@@ -41,6 +41,7 @@ var wanted = []struct {
 	{"Range|Txn", `.*kvs\..*`, sortedWithoutOrder, "etcd sorts only the first limit+1 keys if a target comes without an order"},
 	{"the lease of a candidate ends", ".*", refused(2), "etcd tells a candidate that it leads when its key is gone"},
 	{"the leader campaigns with another value", "header.revision", inBoth, "etcd tells the revision before it wrote the value"},
+	{"Put|Txn", `code|message|http\.status`, tooLargeByJSON, "429 tells a client to send the same again"},
 	{"unknown names of enums", ".*", refused(3), "etcd ignores them"},
 	{"unknown ways to compare", ".*", refused(3), "etcd takes them for true"},
 
@@ -104,6 +105,10 @@ func refused(codes ...int64) func(difference) bool {
 
 func repeatsMessage(d difference) bool {
 	return onlyOurs(d) && d.answers[1]["error"] == d.answers[1]["message"]
+}
+
+func tooLargeByJSON(d difference) bool {
+	return d.answers[0].number("http.status") == 429 && d.answers[1]["message"] == "etcdserver: request is too large"
 }
 
 func near(d difference) bool {
