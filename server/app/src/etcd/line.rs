@@ -142,7 +142,11 @@ async fn turn(app: &App, name: &[u8], place: &Place) -> Result<Revision, Fault> 
         };
         while is_there(before, record.create_revision) && is_there(&place.key, place.created) {
             let changed = async {
-                tokio::select! { biased; _ = watch.changed() => (), _ = own.changed() => () }
+                tokio::select! {
+                    biased;
+                    _ = watch.changed() => {}
+                    _ = own.changed() => {}
+                }
             };
             // A node that is cut off learns of the turn when it is back.
             if let Woken::Leave(Leave::Draining) = app.rest(changed, None).await {
