@@ -154,7 +154,7 @@ async fn calls_are_counted_and_changes_are_among_the_events_of_all_families() {
     let counted = client.get("/v2/stats/store").await.json();
     let counted = counted.as_object().unwrap().iter().filter(|(_, count)| **count != 0);
     assert_eq!(
-        Value::from_iter(counted.map(|(name, count)| (name.clone(), count.clone()))),
+        counted.map(|(name, count)| (name.clone(), count.clone())).collect::<Value>(),
         json!({"setsSuccess": 2, "compareAndSwapSuccess": 1, "compareAndSwapFail": 1, "createFail": 1, "getsFail": 1, "watchers": 1})
     );
     drop(waiter);
