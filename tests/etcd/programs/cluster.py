@@ -19,7 +19,7 @@ import requests
 T = TypeVar("T")
 
 # Seconds for anything that must happen. Only a test that fails waits so long.
-PATIENCE = 90
+PATIENCE = 240
 
 
 def soon(what: str, look: Callable[[], T | None], despite: type[Exception] = OSError) -> T:

@@ -19,9 +19,9 @@ export async function killLeader() {
  * @param {() => boolean | Promise<boolean>} holds
  */
 export async function soon(what, holds) {
-  const deadline = Date.now() + 90_000;
+  const deadline = Date.now() + 240_000;
   while (!(await holds())) {
-    assert.ok(Date.now() < deadline, `not within 90 s: ${what}`);
+    assert.ok(Date.now() < deadline, `not within 240 s: ${what}`);
     await setTimeout(50);
   }
 }

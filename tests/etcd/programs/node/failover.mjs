@@ -13,7 +13,7 @@ test('all goes on when the leader is killed', async (t) => {
   // The first call goes to the first host: this stream breaks.
   const watcher = await client.watch().prefix('failover/').withPreviousKV().create();
   const seen = record(watcher);
-  const kept = client.lease(10);
+  const kept = client.lease(30);
   t.after(() => kept.release());
   await kept.put('failover/kept').value('1');
   const lock = await client.lock('failover').ttl(600).acquire();
@@ -21,7 +21,7 @@ test('all goes on when the leader is killed', async (t) => {
   await killLeader();
 
   // When a younger lease with the same ttl has ended, the first lives by its renewals alone.
-  await client.lease(10, { autoKeepAlive: false }).put('failover/left').value('2');
+  await client.lease(30, { autoKeepAlive: false }).put('failover/left').value('2');
   await soon('the lease that is left alone ends', () => seen.length >= 3);
   assert.equal(await client.get('failover/kept'), '1');
   await assert.rejects(client.lock('failover').acquire(), EtcdLockFailedError);

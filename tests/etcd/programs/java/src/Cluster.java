@@ -9,7 +9,7 @@ import java.util.concurrent.TimeUnit;
 /** The cluster that ../../foreign.py has started. */
 final class Cluster {
   /** Seconds for anything that must happen. */
-  static final int PATIENCE = 90;
+  static final int PATIENCE = 240;
 
   private Cluster() {}
 

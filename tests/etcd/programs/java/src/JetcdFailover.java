@@ -21,7 +21,7 @@ public class JetcdFailover extends Jetcd {
       watches.add(watch("seen/", first));
     }
     Cluster.soon("all watch", () -> watches.stream().noneMatch(List::isEmpty));
-    long kept = grant(10);
+    long kept = grant(30);
     leases.keepAlive(kept, Observers.observer(renewal -> {}));
     final ByteSequence held = done(client.getLockClient().lock(bytes("held"), kept)).getKey();
     done(client.getElectionClient().campaign(bytes("lead"), kept, bytes("me")));
@@ -30,7 +30,7 @@ public class JetcdFailover extends Jetcd {
 
     final Future<LockResponse> next = client.getLockClient().lock(bytes("held"), grant(600));
     // When a younger lease with the same ttl has ended, the first lives by its renewals alone.
-    put("seen/left", "2", grant(10));
+    put("seen/left", "2", grant(30));
     Cluster.soon("the lease that is left alone ends", () -> count("seen/left") == 0);
     assertEquals(
         bytes("me"), done(client.getElectionClient().leader(bytes("lead"))).getKv().getValue());
