@@ -69,6 +69,7 @@ func TestWatchAnswers(t *testing.T) {
 			p.same(remove("a", ""))
 			s.same()
 		})
+		// Kubernetes counts on the event at the compacted revision having no prev_kv.
 		for _, last := range []proto.Message{put("a", "2"), remove("a", "")} {
 			p.tell("from the compacted revision, "+string(methodOf(last, false).Name()), func() {
 				p.same(put("a", "1"))

@@ -32,7 +32,6 @@ var wanted = []struct {
 	{"GET /version ", "version|api", onlyOurs, "Coracle's own fields"},
 	{"Defragment", "header.*", onlyOurs, "every answer has its header"},
 	{"Range|Txn", `.*kvs\.\d+\.lease`, leaseOfKeysOnly, "keys_only keeps the lease, as etcd did up to 3.6"},
-	{"Watch", `events\.\d+\.prev_kv.*`, atTheCompactedRevision, "a change keeps what was before it as long as it is kept itself"},
 	{"HashKV", "compact_revision", atTheCompactedRevision, "etcd answers with what it noted before the compaction"},
 	{"GET /health.*", "http.type", ours(`"application/json"`), "it is JSON"},
 	{"no such call", "http.status", ours("405"), "the status for a wrong method"},
@@ -117,12 +116,7 @@ func near(d difference) bool {
 }
 
 func atTheCompactedRevision(d difference) bool {
-	if request, is := d.request.(*pb.HashKVRequest); is {
-		return request.Revision == d.compacted && d.answers[1].number(d.field) == d.compacted
-	}
-	place, _ := strconv.Atoi(strings.Split(d.field, ".")[1])
-	events := d.answers[0].list("events")
-	return onlyOurs(d) && place < len(events) && events[place].number("kv.mod_revision") == d.compacted
+	return d.request.(*pb.HashKVRequest).Revision == d.compacted && d.answers[1].number(d.field) == d.compacted
 }
 
 func leaseOfKeysOnly(d difference) bool { return onlyOurs(d) && d.rangeRequest().GetKeysOnly() }
