@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use coracle_api::Code;
+use coracle_app::etcd::kv::floor;
 use coracle_app::etcd::watch::{Told, Wanted, Watches};
 use coracle_store::etcd::Keys;
 use coracle_store::{Event as Happened, Revision};
@@ -54,7 +55,8 @@ struct Open {
 /// How a watch wants its events.
 #[derive(Clone, Copy, Default)]
 struct Form {
-    with_previous: bool,
+    /// Those behind this revision say what their key was. At the compacted one etcd cannot, and Kubernetes counts on that.
+    previous_after: Option<Revision>,
     in_fragments: bool,
 }
 
@@ -116,7 +118,8 @@ impl Open {
             }
             added => added.said()?,
         };
-        self.forms.insert(id, Form { with_previous: create.prev_kv, in_fragments: create.fragment });
+        let previous_after = create.prev_kv.then(|| floor(&self.call.app));
+        self.forms.insert(id, Form { previous_after, in_fragments: create.fragment });
         Ok(WatchResponse { created: true, ..self.answer(id, revision) })
     }
 
@@ -134,7 +137,11 @@ impl Open {
                 let form = self.forms.get(&id).copied().unwrap_or_default();
                 let (mut response, mut bytes) = (self.answer(id, revision), 0);
                 for (revision, happened) in &events {
-                    let event = event(*revision, happened, form.with_previous);
+                    let event = event(
+                        *revision,
+                        happened,
+                        form.previous_after.is_some_and(|floor| *revision > floor),
+                    );
                     if form.in_fragments {
                         // With its tag and length, and room for the rest of the answer.
                         let more = event.encoded_len() + 8;

@@ -73,14 +73,17 @@ async fn a_watch_begins_at_the_compacted_revision_and_not_before() {
     let compacted = "etcdserver: mvcc: required revision has been compacted";
     assert_eq!(refused(http, "kv/compaction", json!({"revision": 3}), 400).await, compacted);
     assert_eq!(refused(http, "kv/range", json!({"key": b64("k"), "revision": 2}), 400).await, compacted);
-    let from = |revision: u64| json!({"create_request": {"key": b64("k"), "start_revision": revision}});
+    let from = |revision: u64| json!({"create_request": {"key": b64("k"), "start_revision": revision, "prev_kv": true}});
     let ended = watch(http, &[from(2)]).await.next().await.unwrap();
     assert_eq!(
         (&ended["result"]["canceled"], &ended["result"]["compact_revision"]),
         (&json!(true), &json!("3"))
     );
     let mut frames = watch(http, &[from(3), json!({"progress_request": {}})]).await;
-    assert_eq!(frames.next().await.unwrap()["result"]["events"].as_array().unwrap().len(), 2);
+    let told = frames.next().await.unwrap();
+    let events = told["result"]["events"].as_array().unwrap();
+    // Revision 2 is gone: the storage tests of Kubernetes expect to miss it.
+    assert_eq!(events.iter().map(|event| event["prev_kv"].is_object()).collect::<Vec<_>>(), [false, true]);
     let progress = &frames.next().await.unwrap()["result"];
     assert_eq!((&progress["watch_id"], &progress["header"]["revision"]), (&json!("-1"), &json!("4")));
 }

@@ -102,6 +102,12 @@ pub async fn compact(app: &App, caller: Caller, floor: Revision) -> Result<Revis
     Ok(revision)
 }
 
+/// What a client has compacted to, or 0.
+#[must_use]
+pub fn floor(app: &App) -> Revision {
+    app.node.read(Store::floor)
+}
+
 /// Raise the revision to at least this one. Answers what it is.
 ///
 /// # Errors
@@ -138,5 +144,5 @@ pub async fn hash(app: &App, caller: &Caller, at: Option<Revision>) -> Result<Ha
         hasher.update(value);
     });
     let newest = newest.await?;
-    Ok(Hashed { hash: hasher.digest(), at: at.unwrap_or(newest), floor: app.node.read(Store::floor), newest })
+    Ok(Hashed { hash: hasher.digest(), at: at.unwrap_or(newest), floor: floor(app), newest })
 }
