@@ -77,8 +77,14 @@ class Patroni:
     def answers(self, probe: str) -> bool:
         return requests.get(f"http://{self.api}/{probe}", timeout=PATIENCE).ok
 
-    def last_seen_the_store(self) -> int:
-        return int(requests.get(f"http://{self.api}/patroni", timeout=PATIENCE).json()["dcs_last_seen"])
+    def renews_its_key(self) -> None:
+        """Waits until it has gone through its loop at least once more."""
+
+        def last_seen() -> int:
+            return int(requests.get(f"http://{self.api}/patroni", timeout=PATIENCE).json()["dcs_last_seen"])
+
+        now = time.time()
+        soon("the key is renewed", lambda: last_seen() > now + 2)
 
     def sql(self, statement: str) -> str:
         """The rows; nothing if it fails."""
@@ -112,8 +118,7 @@ def test_failover(cluster: Cluster, pair: list[Patroni]) -> None:
     cluster.kill_leader()
 
     # The primary stays what it is, and a setting reaches the replica through the store.
-    killed = time.time()
-    soon("one has renewed its key", lambda: one.last_seen_the_store() > killed + 1)
+    one.renews_its_key()
     one.ctl("edit-config", "--force", "--quiet", "--pg", "work_mem=7MB")
     soon("two has the setting", lambda: two.sql("show work_mem") == "7MB")
     assert one.sql("insert into notes values ('b')") == "INSERT 0 1"
@@ -124,6 +129,7 @@ def test_failover(cluster: Cluster, pair: list[Patroni]) -> None:
     # So far the times were long enough for a loaded machine. These are the shortest that Patroni takes.
     one.ctl("edit-config", "--force", "--quiet", "--set", "ttl=20", "--set", "retry_timeout=9", "--pg", "work_mem=8MB")
     soon("both have the times", lambda: one.sql("show work_mem") == two.sql("show work_mem") == "8MB")
+    one.renews_its_key()
     one.crash()
 
     soon("two is the primary", lambda: two.answers("primary") and two.sql("select pg_is_in_recovery()") == "f")
