@@ -286,6 +286,8 @@ macro_rules! conversations {
             let mut found: Vec<_> = std::fs::read_dir(directory)
                 .unwrap()
                 .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+                // Those have a test of their own.
+                .filter(|name| name != "v2")
                 .collect();
             found.sort();
             let mut listed = vec![$(concat!(stringify!($name), ".txt").to_owned()),*];
