@@ -21,8 +21,8 @@ pub fn refused(refusal: &Refusal, revision: Revision) -> Fault {
         }
         Refusal::SessionExpired(session) => session_expired(*session),
         Refusal::SessionExists(session) => {
-            let detail = format!("the session id is taken session={session}");
-            Fault::new(Code::AlreadyExists, detail).with("session", session)
+            let detail = format!("the drawn session id is taken session={session}");
+            Fault::new(Code::Internal, detail).with("session", session)
         }
         Refusal::DuplicateKey(key) => {
             let detail = format!("the transaction changes a key twice key={}", key.name().escape_ascii());

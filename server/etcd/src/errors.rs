@@ -46,7 +46,8 @@ pub fn status(fault: &Fault) -> Status {
             etcd(Grpc::OutOfRange, "mvcc: required revision is a future revision")
         }
         Code::KeyNotFound => invalid("key not found"),
-        Code::AlreadyExists if fault.facts.iter().any(|(name, _)| *name == "session") => {
+        // Only here does a client choose the id of a session.
+        Code::Internal if fault.facts.iter().any(|(name, _)| *name == "session") => {
             etcd(Grpc::FailedPrecondition, "lease already exists")
         }
         Code::AlreadyExists => etcd(Grpc::FailedPrecondition, "Peer URLs already exists"),

@@ -13,6 +13,10 @@ async fn keys_and_leases_are_those_of_v1() {
     assert_eq!(v3(http, "kv/range", json!({"key": b64("k")})).await["header"]["revision"], "1");
     let granted = v3(http, "lease/grant", json!({"ID": 255, "TTL": 100_000})).await;
     assert_eq!((&granted["header"]["revision"], &granted["TTL"]), (&json!("1"), &json!("100000")));
+    assert_eq!(
+        refused(http, "lease/grant", json!({"ID": 255}), 400).await,
+        "etcdserver: lease already exists"
+    );
     let mut ours = http.watch("/v1/kv/k?watch=true&after=0").await;
     assert_eq!(put(http, "k", "blue", 255).await, 2);
     assert_eq!(http.get("/v1/kv/k").expect(200).await.text(), "blue");

@@ -33,7 +33,7 @@ pub(super) const HEAD_BYTES: usize = 64 * 1024;
 /// Requests at once on one HTTP/2 connection. Clients of etcd keep one, and some make a stream of each watch.
 const H2_STREAMS: u32 = 16_384;
 /// Requests that are cancelled before they are read: a client gives up all of them, and their retries, while a node is paused.
-const H2_RESETS: usize = H2_STREAMS as usize;
+const H2_RESETS: usize = 1_024;
 /// What the kernel takes of an answer before it can send it: else it takes 4 MiB for each client that does not read.
 #[cfg(target_os = "linux")]
 const KERNEL_BYTES: u32 = 128 * 1024;
