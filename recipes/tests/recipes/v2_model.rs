@@ -73,7 +73,7 @@ fn modelled(model: &mut Model, now: u64, path: &str, verb: &Verb) -> bool {
     match verb {
         _ if !may => {}
         Verb::Delete(_) | Verb::CompareAndDelete(_) => {
-            model.retain(|it, _| it != path && !is_beneath(it, path))
+            model.retain(|it, _| it != path && !is_beneath(it, path));
         }
         Verb::Set(write)
         | Verb::Create(write)
