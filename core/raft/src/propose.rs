@@ -210,6 +210,7 @@ impl Inner {
         let drains = |operation| match operation {
             Operation::Delete(_) | Operation::DeleteRange(_) | Operation::CloseSession(_) => true,
             Operation::Program(bytes) => self.shared.read().store.program_drains(&bytes),
+            Operation::Etcd(transaction) => transaction.drains(),
             Operation::Put(_)
             | Operation::Append(_)
             | Operation::Get(_)

@@ -218,6 +218,9 @@ pub enum Operation {
     /// A recipe's operation, in the program's encoding.
     #[n(8)]
     Program(#[n(0)] ByteVec),
+    /// A transaction of etcd's, as the step of a claim. From level 5 on.
+    #[n(9)]
+    Etcd(#[n(0)] Box<etcd::Transaction>),
 }
 
 /// Which session a written key or a claim shall belong to.

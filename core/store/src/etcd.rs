@@ -186,6 +186,12 @@ impl Transaction {
         Self { then: vec![step], ..Self::default() }
     }
 
+    /// As [`Ask::drains`].
+    #[must_use]
+    pub fn drains(&self) -> bool {
+        !self.has(&|step| matches!(step, Step::Put(_)))
+    }
+
     /// Whether a step of either branch, however deep, is so.
     pub fn has(&self, is: &impl Fn(&Step) -> bool) -> bool {
         self.then.iter().chain(&self.otherwise).any(|step| match step {
@@ -200,7 +206,7 @@ impl Ask {
     #[must_use]
     pub fn drains(&self) -> bool {
         match self {
-            Self::Transact(transaction) => !transaction.has(&|step| matches!(step, Step::Put(_))),
+            Self::Transact(transaction) => transaction.drains(),
             Self::Revoke(_) | Self::Compact(_) => true,
             Self::Grant(..) | Self::Leap(_) => false,
         }

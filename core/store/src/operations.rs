@@ -7,6 +7,7 @@ use minicbor::bytes::ByteVec;
 
 use crate::apply::{Entry, answer};
 use crate::command::{Append, Delete, DeleteRange, OpenSession, Operation, Precondition, Put, UpdateSession};
+use crate::etcd::Ask;
 use crate::ids::{Family, Key, Revision, SessionId, Value};
 use crate::level::Level;
 use crate::limits::{
@@ -38,6 +39,10 @@ impl Entry<'_> {
                 let outcome = self.program.apply(&mut self.txn, self.who, &encoded)?;
                 Ok(Outcome::Program(ByteVec::from(outcome)))
             }
+            Operation::Etcd(transaction) if self.txn.state.level >= Level::FIVE => {
+                self.ask(Ask::Transact(*transaction))
+            }
+            Operation::Etcd(_) => Err(Refusal::Malformed),
         }
     }
 
@@ -139,7 +144,7 @@ impl Operation {
             Self::OpenSession(open) => Some(session::key(open.id)),
             Self::UpdateSession(update) => Some(session::key(update.id)),
             Self::CloseSession(id) => Some(session::key(*id)),
-            Self::DeleteRange(_) | Self::Get(_) | Self::Program(_) => None,
+            Self::DeleteRange(_) | Self::Get(_) | Self::Program(_) | Self::Etcd(_) => None,
         }
     }
 }

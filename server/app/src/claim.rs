@@ -106,6 +106,11 @@ pub trait Claim: Send + Sync + 'static {
         None
     }
 
+    /// Whether the answer needs more than the log has said: then this node catches up while all can still go back.
+    fn is_told_from_state(&self, _: &Self::Grant) -> bool {
+        false
+    }
+
     /// Whether the fault says that its place is gone: what was assigned to it was not taken in time.
     fn has_lost_its_place(&self, _: &Fault) -> bool {
         false

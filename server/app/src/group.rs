@@ -10,7 +10,7 @@ use crate::claim::NO_SESSION;
 use crate::look::{self, Family, One};
 use crate::soon::Soon;
 use crate::write::Done;
-use crate::{App, Caller, Fault};
+use crate::{App, Caller, Fault, Withdrawal};
 
 pub use divisions::Divisions;
 
@@ -170,11 +170,11 @@ pub async fn member(
     Ok((member, revision))
 }
 
-/// Come, or say something new; the latter needs no session.
+/// Come, or say something new; the latter needs no session. Who answers the caller settles the withdrawal.
 ///
 /// # Errors
 /// The group is full; or it has no session and is not there.
-pub async fn join(app: &App, caller: Caller, join: Join) -> Result<Done<Joined>, Fault> {
+pub async fn join(app: &App, caller: Caller, join: Join) -> Result<(Done<Joined>, Withdrawal), Fault> {
     let (name, id) = (join.group.clone(), join.id.clone());
     let stake = if let Attach::Session(session) = join.attach {
         let leave = Leave { group: name.clone(), id: id.clone(), session: Some(session) };
@@ -182,12 +182,12 @@ pub async fn join(app: &App, caller: Caller, join: Join) -> Result<Done<Joined>,
     } else {
         None
     };
-    let done = app.take(caller, stake, Operation::Join(join)).await?;
+    let (done, untold) = app.take(caller, stake, Operation::Join(join)).await?;
     let Outcome::Joined(group, session, is_new) = done.outcome else { return Err(Fault::odd(&done.outcome)) };
     if done.replayed {
         app.still_has(session, &group::stake(&name, &id, session)).await?;
     }
-    Ok(done.map(|_| Joined { group, session, is_new }))
+    Ok((done.map(|_| Joined { group, session, is_new }), untold))
 }
 
 /// Go. Who is not there has left.

@@ -50,4 +50,5 @@ pub mod lines;
 pub use app::{Admitted, App, Bound, draw_session};
 pub use caller::Caller;
 pub use fault::{Fact, Fault, Reason, WaitsFor};
+pub use withdrawal::Withdrawal;
 pub use write::Done;

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::claim::NO_SESSION;
 use crate::look::Family;
 use crate::write::Done;
-use crate::{App, Caller, Fault};
+use crate::{App, Caller, Fault, Withdrawal};
 
 pub use living::{renew, report};
 pub use pools::Pools;
@@ -79,11 +79,15 @@ pub fn draw_id(caller: &Caller) -> Box<str> {
     format!("{:016x}", caller.idempotency.as_ref().map_or_else(world::random, named)).into()
 }
 
-/// Register an instance, or replace what it said of itself.
+/// Register an instance, or replace what it said of itself. Who answers the caller settles the withdrawal.
 ///
 /// # Errors
 /// It was registered anew; or there are as many as there may be.
-pub async fn register(app: &App, caller: Caller, register: Register) -> Result<Done<Registered>, Fault> {
+pub async fn register(
+    app: &App,
+    caller: Caller,
+    register: Register,
+) -> Result<(Done<Registered>, Withdrawal), Fault> {
     let received = caller.received;
     let named = Named { generation: None, ..register.named.clone() };
     let stake = |session| service::stake(&named.service, &named.id, session);
@@ -91,7 +95,7 @@ pub async fn register(app: &App, caller: Caller, register: Register) -> Result<D
         Attach::Session(session) => Some((stake(session), Operation::Deregister(named.clone()))),
         Attach::None | Attach::Keep | Attach::Private(_) => None,
     };
-    let done = app.take(caller, shared, Operation::Register(register.into())).await?;
+    let (done, untold) = app.take(caller, shared, Operation::Register(register.into())).await?;
     let Done { revision, replayed, outcome: Outcome::Registered(instance, is_new) } = done else {
         return Err(Fault::odd(&done.outcome));
     };
@@ -110,7 +114,7 @@ pub async fn register(app: &App, caller: Caller, register: Register) -> Result<D
         None => None,
     };
     let shown = Shown { instance: *instance, valid_for };
-    Ok(Done { revision, replayed, outcome: Registered { shown, is_new } })
+    Ok((Done { revision, replayed, outcome: Registered { shown, is_new } }, untold))
 }
 
 /// Remove an instance; by a named claim of a session, only if no other claim of that session wants it.

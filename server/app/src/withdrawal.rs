@@ -12,7 +12,7 @@ use crate::{App, Caller};
 /// How long a node that reaches no leader goes on trying.
 const TRIES_FOR: Duration = Duration::from_mins(10);
 
-/// Takes something back when it is dropped, unless it was settled.
+/// Takes something back when it is dropped, unless it was settled. Nothing is awaited between that and the answer.
 pub struct Withdrawal {
     app: App,
     undo: Option<Undo>,
@@ -27,7 +27,8 @@ pub struct Withdrawal {
 /// What takes something back. Encoded when it is needed, which is hardly ever.
 pub enum Undo {
     Close(SessionId),
-    Etcd(etcd::Transaction),
+    /// A request wants its key in a line of etcd's no more: these steps, in order.
+    Etcd(Asker, Stake, Vec<(Step, etcd::Transaction)>),
     Program(Box<recipes::Operation>),
     /// A request wants these stakes no more; each with what gives it back, if no other request has asked for it.
     Abandon(Asker, Vec<(Stake, recipes::Operation)>),
@@ -47,7 +48,10 @@ impl Undo {
         };
         match self {
             Self::Close(session) => vec![Action::One(Operation::CloseSession(session))],
-            Self::Etcd(transaction) => vec![Action::Etcd(etcd::Ask::Transact(transaction))],
+            Self::Etcd(asker, stake, steps) => steps
+                .into_iter()
+                .map(|(step, leave)| claim(step, asker, stake.clone(), Some(Operation::Etcd(leave.into()))))
+                .collect(),
             Self::Program(operation) => vec![Action::One(operation.encode())],
             Self::Abandon(asker, stakes) => stakes
                 .into_iter()
@@ -138,12 +142,10 @@ async fn take_back(app: App, caller: Caller, undo: Undo, grace: Duration) {
     }
     // Several requests of one call are each abandoned, so their key only leaves word that one was.
     let word = (matches!(undo, Undo::Abandon(..)) && caller.idempotency.is_some()).then_some(Action::Noop);
-    // A retry of etcd's is not known as one: what it has got meanwhile, a late withdrawal would take from it.
-    let tries_for = if matches!(undo, Undo::Etcd(_)) { Duration::ZERO } else { TRIES_FOR };
     for action in word.into_iter().chain(undo.actions()) {
         let caller = if matches!(action, Action::Claim(_)) { caller.unconditional() } else { caller.clone() };
         while app.propose(caller.clone().until(app.deadline()), action.clone()).await.is_err() {
-            if begun.elapsed() >= tries_for {
+            if begun.elapsed() >= TRIES_FOR {
                 return tracing::warn!(
                     "a claim of a caller that went away could not be withdrawn; it ends with its session"
                 );

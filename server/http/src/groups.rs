@@ -102,12 +102,13 @@ pub async fn join(mut call: Call) -> Answer {
     let caller = call.caller(&bytes)?;
     let (group, payload) = (name.into(), Value::from(&*bytes));
     let join = Join { group, id: id.as_str().into(), attach, payload, content_type, progress };
-    let done = app::join(&call.edge, caller, join).await?;
+    let (done, mut untold) = app::join(&call.edge, caller, join).await?;
     let (session, received) = (done.outcome.session, call.received);
     if let Some(opening) = opening {
-        return sessions::written(&call, opening, done.map(|_| session)).await;
+        return sessions::written(&call, opening, done.map(|_| session)).await.inspect(|_| untold.settle());
     }
     let valid_for = call.edge.first_validity(private, session, received).await;
+    untold.settle();
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok(respond::named(respond::done(&done, status, &body::joined(id, &done, valid_for)), claim))
 }

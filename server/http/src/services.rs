@@ -62,11 +62,12 @@ async fn put(mut call: Call, named: Option<Named>) -> Answer {
     let caller = call.caller(&bytes)?;
     let named = named.unwrap_or_else(|| Named { service, id: app::draw_id(&caller), generation: None });
     let register = Register { named: named.clone(), description, status, attach };
-    let done = app::register(&call.edge, caller, register).await?;
+    let (done, mut untold) = app::register(&call.edge, caller, register).await?;
     let app::Registered { shown, is_new } = &done.outcome;
     if let (Some(opening), Some(session)) = (opening, shown.instance.session()) {
-        return sessions::written(&call, opening, done.map(|_| session)).await;
+        return sessions::written(&call, opening, done.map(|_| session)).await.inspect(|_| untold.settle());
     }
+    untold.settle();
     let status = if *is_new { StatusCode::CREATED } else { StatusCode::OK };
     let mut response = respond::done(&done, status, &body::registered(&named.id, shown, permanent));
     if *is_new && call.method == http::Method::POST {

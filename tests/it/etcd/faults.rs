@@ -67,6 +67,35 @@ async fn who_hangs_up_leaves_the_line_and_who_is_sent_away_keeps_its_place() {
     assert_eq!(again.await.unwrap()["key"], b64("l/3"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_node_takes_no_lock_from_the_call_that_was_repeated_elsewhere() {
+    let mut cluster = Cluster::start(3).await;
+    let (leader, stalled) = (cluster.leader().await, cluster.follower().await);
+    let (there, other) = (cluster.nodes[stalled].http().clone(), cluster.nodes[leader].http().clone());
+    for id in 1..=3 {
+        v3(&other, "lease/grant", json!({"ID": id, "TTL": 600})).await;
+    }
+    lock(&other, 1).await.unwrap();
+    // The second one is not repeated: when its key is gone, the node has seen that both have left.
+    let mut given_up = Vec::new();
+    for lease in [2, 3] {
+        given_up.push(lock(&there, lease));
+        has_keys(&there, "l/", "l0", lease.cast_unsigned()).await;
+    }
+    cluster.nodes[stalled].pause();
+    for call in given_up {
+        call.abort();
+        let _ = call.await;
+    }
+    v3(&other, "lock/unlock", json!({"key": b64("l/1")})).await;
+    assert_eq!(lock(&other, 2).await.unwrap()["key"], b64("l/2"));
+    cluster.nodes[stalled].resume();
+    has_keys(&other, "l/3", "l/4", 0).await;
+    // It ends when it has taken back all that it wants to.
+    cluster.nodes[stalled].terminate().await;
+    has_keys(&other, "l/2", "l/3", 1).await;
+}
+
 /// A follower answers a write before it has applied it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_shows_what_it_has_answered() {

@@ -15,7 +15,7 @@ mod keys;
 mod latches;
 mod lines;
 mod locks;
-mod messaging;
+pub(crate) mod messaging;
 mod queues;
 mod semaphores;
 mod services;

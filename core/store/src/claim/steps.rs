@@ -2,12 +2,15 @@
 
 #![allow(clippy::similar_names, reason = "a stake in the state: both are words of the glossary")]
 
+use std::sync::Arc;
+
 use super::{Asker, ClaimId, Claiming, Stake, Step};
 use crate::command::{Action, Idempotency, Operation, Principal};
 use crate::flaw::Flaw;
 use crate::ids::Family;
 use crate::limits::CLAIMS;
 use crate::program::Program;
+use crate::record::Record;
 use crate::reply::{Outcome, Refusal, Reply};
 use crate::store::{State, Store};
 use crate::txn::View;
@@ -126,8 +129,11 @@ pub(crate) fn end_stakes(state: &mut State, program: &dyn Program, spared: Optio
         return;
     }
     let Some(change) = state.history.change(state.revision).cloned() else { return };
-    for event in change.events.iter().filter(|event| event.key.family() != Family::KV) {
-        let Some(previous) = &event.previous else { continue };
+    for event in &change.events {
+        // Of users' keys only those with a lease can be stakes: places in etcd's lines.
+        let may_be_stake =
+            |previous: &&Arc<Record>| event.key.family() != Family::KV || previous.session.is_some();
+        let Some(previous) = event.previous.as_ref().filter(may_be_stake) else { continue };
         if event.record.as_ref().is_none_or(|record| record.session != previous.session)
             && let Some(stake) = state.claims.stake_of(previous.session, &event.key)
             && !stake.is_there(View::of(state), program)

@@ -215,7 +215,7 @@ fn written_once(operations: &[Operation], revision: Revision) -> Result<(), Refu
             Operation::UpdateSession(update) => keys.push(session::key(update.id)),
             Operation::CloseSession(id) => keys.push(session::key(*id)),
             Operation::DeleteRange(range) => ranges.push(range),
-            Operation::Get(_) | Operation::Program(_) => {}
+            Operation::Get(_) | Operation::Program(_) | Operation::Etcd(_) => {}
         }
     }
     keys.sort();
@@ -329,7 +329,7 @@ impl Work {
                 self.end(&[*id]);
                 Ok(outcome)
             }
-            Operation::Program(_) => Err(Refusal::Malformed),
+            Operation::Program(_) | Operation::Etcd(_) => Err(Refusal::Malformed),
         }
     }
 

@@ -80,15 +80,19 @@ impl App {
         Withdrawal::new(self, caller.taking_back(), Some(Undo::Abandon(asker, stakes))).after(grace)
     }
 
-    /// Take what has no line, such as a membership: `stake` if it is for a session that the caller has named.
+    /// Take what has no line, such as a membership: `stake` if it is for a session that the caller has named. It is
+    /// given back unless the withdrawal is settled, once the answer waits for nothing more.
     pub(crate) async fn take<V: Verb>(
         &self,
         caller: Caller,
         stake: Option<(Stake, V)>,
         operation: V,
-    ) -> Result<Done<V::Outcome>, Fault> {
-        let Some((stake, release)) = stake else { return self.run(caller, operation).await };
-        let Some(asker) = self.asker(&caller).await? else { return self.run(caller, operation).await };
+    ) -> Result<(Done<V::Outcome>, Withdrawal), Fault> {
+        let asker = if stake.is_some() { self.asker(&caller).await? } else { None };
+        let Some(((stake, release), asker)) = stake.zip(asker) else {
+            let nothing = Withdrawal::new(self, caller.clone(), None);
+            return Ok((self.run(caller, operation).await?, nothing));
+        };
         let mut withdrawal = self.abandonment(&caller, asker, vec![(stake.clone(), release.into())]);
         let operation = operation.into().encode();
         let mut part = 0;
@@ -107,8 +111,8 @@ impl App {
             }
             part += 1;
         };
-        withdrawal.settle();
-        answer?.recipe::<V>()
+        let done = answer.inspect_err(|_| withdrawal.settle())?;
+        Ok((done.recipe::<V>()?, withdrawal))
     }
 
     /// Whether an earlier request with the caller's key was taken back unanswered: then its retry claims anew.

@@ -112,6 +112,9 @@ impl Request {
             }
             _ => {}
         }
+        if matches!(&done.outcome, Turn::Granted(grant) if claim.is_told_from_state(grant)) {
+            app.catch_up(done.revision).await.map_err(Fault::after_entry)?;
+        }
         Ok(Some(done))
     }
 
@@ -169,8 +172,9 @@ impl Request {
             Turn::Waiting(place) => {
                 let session = claim.standing(place).session;
                 let now = app.node.read(|store| claim.poll(store, session, None));
-                if !matches!(now, Turn::Gone) && claim.fits(&now) {
-                    self.join(app, claim, session).await?;
+                // If this claim is over, the place is that of another one of the session.
+                if !matches!(now, Turn::Gone) && claim.fits(&now) && !self.join(app, claim, session).await? {
+                    return Ok(None);
                 }
             }
             Turn::Granted(_) | Turn::Gone => {}

@@ -210,8 +210,14 @@ impl<C: Claim> Waiting<C> {
             let (revision, _) = self.leave().await?;
             return Ok(self.said(revision, Claimed::Granted(nothing, Valid::default())));
         }
+        // Another claim of the session may have made the place anew; or this node has not applied the asking yet.
+        let is_foreign = |it: &Self| it.keep && !it.request.has_a_share(&it.app, &it.following.claim);
+        if is_foreign(self) {
+            self.app.barrier(self.app.deadline()).await.map_err(Fault::after_entry)?;
+        }
         let revision = self.app.revision();
         let place = match self.turn() {
+            Turn::Waiting(_) if is_foreign(self) => return Err(self.ended()),
             Turn::Waiting(place) => place,
             // It came in the last moment.
             Turn::Granted(grant) => return self.granted(grant).await,

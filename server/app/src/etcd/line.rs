@@ -2,18 +2,26 @@
 //!
 //! These are the keys that etcd's libraries write when they lock by themselves, so both kinds exclude each other. Who
 //! waits here is woken by the delete of the key before its own: a hand-over is that one entry.
+//!
+//! A call may be repeated at another node while the first one is stalled, so each is an asker of its key
+//! ([`coracle_store::claim`]). A key that waits goes when its latest call gives up. One that has the turn goes only when
+//! all have: another may have been told.
 
 use coracle_api::Code;
 use coracle_raft::world;
+use coracle_store::Step::{Abandon, Ask, Withdraw};
 use coracle_store::command::Comparison;
 use coracle_store::etcd::{Compare, Keys, Put, Query, Sort, Step, Stepped, Target, Transaction};
-use coracle_store::{Family, Key, Millis, Record, Revision, SessionId, Value};
+use coracle_store::{
+    Action, Asker, ClaimId, Claiming, Family, Key, Millis, Operation, Outcome, Record, Revision, SessionId,
+    Stake, Value,
+};
 
 use super::watch::{Told, Wanted, Watches};
-use super::{kv, lease, settle};
+use super::{kv, lease, propose, settle};
 use crate::rest::{Leave, Woken};
 use crate::withdrawal::{Undo, Withdrawal};
-use crate::{App, Caller, Fault};
+use crate::{App, Caller, Done, Fault};
 
 /// Of the lease of who names none.
 const TTL: Millis = Millis(60_000);
@@ -82,44 +90,50 @@ pub async fn wait(
     let sign = if lease.0.cast_signed() < 0 { "-" } else { "" };
     let own = format!("/{sign}{:x}", lease.0.cast_signed().unsigned_abs());
     let key = Key::new(Family::KV, name).within(&[own.as_bytes()]);
-    // A task of its own: only its answer says what to take back, also if nobody waits for it any more.
-    let entered = world::spawn(enter(app.clone(), caller, (key, oldest(name)), value, lease)).await;
-    let (place, asked, mut withdrawal) = entered.map_err(|error| Fault::odd(&error))??;
+    let asker = Asker { claim: ClaimId::UNNAMED, request: Some(world::random()) };
+    let stake = Stake::key(Some(lease), key.clone());
+    let delete = Transaction::of(Step::Delete(Keys::One(key.clone()), false));
+    let undo = |steps| Some(Undo::Etcd(asker, stake.clone(), steps));
+    let abandon = (Abandon, delete.clone());
+    let mut withdrawal = Withdrawal::new(app, caller.unconditional(), undo(vec![abandon.clone()]));
+
+    let operation = Some(Operation::Etcd(entry(&key, value, lease).into()));
+    let claiming = Claiming { step: Ask, asker, stakes: vec![stake.clone()], operation };
+    let reply = propose(app, caller, Action::Claim(claiming.into())).await?;
+    let Done { outcome, revision: asked, .. } = Done::of(reply).inspect_err(|_| withdrawal.settle())?;
+    let Outcome::Etcd(done) = outcome else { return Err(Fault::odd(&outcome)) };
+    let created = match done.steps.first() {
+        Some((_, Stepped::Range(found))) => found.items.first().map_or(asked, |(_, it)| it.create_revision),
+        _ => asked,
+    };
+    let than = Target::Created(created.0.cast_signed() - 1);
+    let compares = vec![Compare { keys: line(name), is: Comparison::Greater, than }];
+    let unless_first = Transaction { compares, then: Vec::new(), otherwise: delete.then };
+    withdrawal.arm(undo(vec![(Withdraw, unless_first), abandon]));
+
+    let place = Place { key, created, lease: Some(lease) };
     let came = async {
         app.catch_up(asked).await?;
         turn(app, name, &place).await
     }
     .await;
-    withdrawal.settle();
+    if came.is_ok() || app.is_draining() {
+        withdrawal.settle();
+    }
     Ok(Turn { came: came.map_err(Fault::after_entry)?, place, asked })
 }
 
-async fn enter(
-    app: App,
-    caller: Caller,
-    (key, oldest): (Key, Query),
-    value: Option<Value>,
-    lease: SessionId,
-) -> Result<(Place, Revision, Withdrawal), Fault> {
+/// Makes the key; or finds it, and gives it the value.
+fn entry(key: &Key, value: Option<Value>, lease: SessionId) -> Transaction {
     let keys = Keys::One(key.clone());
-    let write = put(&key, value.clone().unwrap_or_else(|| Vec::new().into()), Some(lease));
-    let mut entry = only_if(&key, Target::Created(0), write.clone());
+    let write = put(key, value.clone().unwrap_or_else(|| Vec::new().into()), Some(lease));
+    let mut entry = only_if(key, Target::Created(0), write.clone());
     let differs =
         |value| Compare { keys: keys.clone(), is: Comparison::NotEqual, than: Target::Value(value) };
     let renew = value.map(|value| Transaction { compares: vec![differs(value)], ..Transaction::of(write) });
-    let looks =
-        [Query::of(keys.clone()), oldest].map(|query| Step::Range(Query { without_values: true, ..query }));
-    entry.otherwise = looks.into_iter().chain(renew.map(Step::Nested)).collect();
-    let (done, revision) = kv::transact(&app, caller.clone(), entry, false).await?;
-    let created = |step: usize| match done.steps.get(step) {
-        Some((_, Stepped::Range(found))) => found.items.first().map(|(_, record)| record.create_revision),
-        _ => None,
-    };
-    // What its lease had already is not this request's to give back.
-    let (had_turn, created) = (!done.succeeded && created(0) == created(1), created(0).unwrap_or(revision));
-    let undo = only_if(&key, Target::Created(created.0.cast_signed()), Step::Delete(keys, false));
-    let withdrawal = Withdrawal::new(&app, caller.unconditional(), (!had_turn).then_some(Undo::Etcd(undo)));
-    Ok((Place { key, created, lease: Some(lease) }, revision, withdrawal))
+    let look = Step::Range(Query { without_values: true, ..Query::of(keys) });
+    entry.otherwise = [look].into_iter().chain(renew.map(Step::Nested)).collect();
+    entry
 }
 
 async fn turn(app: &App, name: &[u8], place: &Place) -> Result<Revision, Fault> {

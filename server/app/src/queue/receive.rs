@@ -72,30 +72,20 @@ pub async fn receive(
         Attach::Private(open) if terms.bound => Some(open.clone()),
         _ => None,
     };
-    match app.claim(caller, patience, Receive { asked, ticket: None, private, acked: Vec::new() }).await? {
-        Soon::Now(done) => Ok(Soon::Now(received(app, &queue, done).await?)),
-        Soon::Later(answer) => {
-            let app = app.clone();
-            Ok(Soon::Later(Box::pin(async move {
-                let done = answer.await?;
-                Box::pin(received(&app, &queue, done)).await
-            })))
-        }
-    }
+    let claim = Receive { asked, ticket: None, private, acked: Vec::new() };
+    let (claimed, app) = (app.claim(caller, patience, claim).await?, app.clone());
+    Ok(claimed.map(move |done| received(&app, &queue, done)))
 }
 
-async fn received(app: &App, queue: &str, done: Done<Claimed<Receive>>) -> Result<Done<Received>, Fault> {
+fn received(app: &App, queue: &str, done: Done<Claimed<Receive>>) -> Done<Received> {
     let Done { revision, replayed, outcome } = done;
     // Nobody can ask for a place to be kept.
     let Claimed::Granted(delivered, valid) = outcome else {
-        return Ok(Done { revision, replayed, outcome: Received::default() });
+        return Done { revision, replayed, outcome: Received::default() };
     };
     let valid_for = delivered.session.map(|_| valid.valid_for);
-    if delivered.messages.iter().any(|message| batch_of(message).is_some()) {
-        app.catch_up(revision).await?;
-    }
     let outcome = Received { valid_for, waited: valid.waited, ..Received::at_hand(app, queue, delivered) };
-    Ok(Done { revision, replayed, outcome })
+    Done { revision, replayed, outcome }
 }
 
 /// The generation for which a message stands, if it stands for one.
@@ -258,6 +248,10 @@ impl Claim for Receive {
 
     fn ends(&self, _: &App, delivered: &Delivered) -> bool {
         delivered.session.is_none()
+    }
+
+    fn is_told_from_state(&self, delivered: &Delivered) -> bool {
+        delivered.messages.iter().any(|message| batch_of(message).is_some())
     }
 
     fn has_lost_its_place(&self, refused: &Fault) -> bool {

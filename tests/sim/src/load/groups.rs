@@ -121,8 +121,10 @@ impl Kind for Group {
             content_type: ContentType::Text,
             progress: None,
         };
-        let session = group::join(app, caller.clone(), join).await?.outcome.session;
+        let (done, mut untold) = group::join(app, caller.clone(), join).await?;
+        let session = done.outcome.session;
         let valid_for = app.first_validity(patience.private, session, caller.received).await;
+        untold.settle();
         serving.say(session, Some(Revision(0)), *received + valid_for.as_duration());
         Ok(())
     }

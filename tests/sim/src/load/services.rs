@@ -78,7 +78,9 @@ async fn register<'a>(scene: &'a Scene, client: &Client) -> Option<(Named, Lease
     let request = async move |app, caller| {
         let attach = Attach::Private(OpenSession::new(draw_session(Epoch::FIRST), ttl));
         let register = Register { named: named(None), description: description.clone(), status, attach };
-        let shown = service::register(&app, caller, register).await?.outcome.shown;
+        let (done, mut untold) = service::register(&app, caller, register).await?;
+        untold.settle();
+        let shown = done.outcome.shown;
         let (session, valid_for) = shown.instance.session().zip(shown.valid_for).expect("it has a ttl");
         Ok((shown.instance.generation, session, valid_for.as_duration()))
     };
