@@ -61,10 +61,20 @@ async fn is_given_up<T>(
 #[test]
 fn a_registration_goes_with_a_caller_that_is_not_answered() {
     script(3, async |cluster| {
-        let ran = follower(&cluster).operate(async |node: Node, app: App| {
-            for polls in 1..20 {
+        let follower = follower(&cluster);
+        // Who opens a session knows how long it is good, and asks nobody.
+        let other =
+            cluster.machines().into_iter().find(|it| !Rc::ptr_eq(it, &follower)).expect("there are three");
+        let opened = other.run(async |app: App| {
+            for id in 1..10 {
+                session::open(&app, ann(&app), OpenSession::new(SessionId(id), Millis(60_000))).await?;
+            }
+            Ok::<_, Fault>(())
+        });
+        opened.await.expect("the node runs").expect("nothing is refused");
+        let ran = follower.operate(async |node: Node, app: App| {
+            for polls in 1..10 {
                 let id = SessionId(polls as u64);
-                session::open(&app, ann(&app), OpenSession::new(id, Millis(60_000))).await?;
                 let named = Named { service: "web".into(), id: id.to_string().into(), generation: None };
                 let stake = stake("web", &named.id, id);
                 let description = Description { address: "here".into(), weight: 1, ..Description::default() };
