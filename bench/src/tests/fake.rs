@@ -50,19 +50,24 @@ pub type Shared = Rc<RefCell<State>>;
 
 /// Serves until the local task set is dropped; returns `host:port`.
 pub async fn serve(state: Shared) -> String {
+    listen(move |stream| converse(stream, state.clone())).await
+}
+
+/// The same for any conversation.
+pub async fn listen<F: Future<Output = ()> + 'static>(converse: impl Fn(TcpStream) -> F + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let host = listener.local_addr().unwrap().to_string();
     tokio::task::spawn_local(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
-            tokio::task::spawn_local(converse(stream, state.clone()));
+            stream.set_nodelay(true).unwrap();
+            tokio::task::spawn_local(converse(stream));
         }
     });
     host
 }
 
 async fn converse(stream: TcpStream, state: Shared) {
-    stream.set_nodelay(true).unwrap();
     state.borrow_mut().last_connection += 1;
     let connection = state.borrow().last_connection;
     let mut stream = BufReader::new(stream);

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
+use super::fake::listen;
 use crate::grpc::take_message;
 use crate::protobuf::{self, Message};
 
@@ -52,16 +53,7 @@ pub type Shared = Rc<RefCell<State>>;
 
 /// Serves until the local task set is dropped; returns `host:port`.
 pub async fn serve(state: Shared) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let host = listener.local_addr().unwrap().to_string();
-    tokio::task::spawn_local(async move {
-        loop {
-            let (stream, _) = listener.accept().await.unwrap();
-            stream.set_nodelay(true).unwrap();
-            tokio::task::spawn_local(converse(stream, state.clone()));
-        }
-    });
-    host
+    listen(move |stream| converse(stream, state.clone())).await
 }
 
 async fn converse(stream: TcpStream, state: Shared) {
