@@ -67,6 +67,8 @@ pub enum Origin {
     /// Name of the variable.
     Environment(String),
     Flag,
+    /// Nobody gave it, but a flag that stands for it.
+    Preset(&'static str),
 }
 
 impl std::fmt::Display for Origin {
@@ -76,6 +78,7 @@ impl std::fmt::Display for Origin {
             Self::File(path) => write!(f, "file {}", path.display()),
             Self::Environment(name) => write!(f, "environment {name}"),
             Self::Flag => f.write_str("flag"),
+            Self::Preset(flag) => write!(f, "preset of {flag}"),
         }
     }
 }

@@ -32,9 +32,6 @@ const HAND_OVER: Duration = Duration::from_secs(2);
 const WITHDRAWALS: Duration = Duration::from_secs(3);
 const PROCESS: Duration = Duration::from_millis(600);
 
-/// In milliseconds.
-const A_CENTURY: u64 = 36_500 * 86_400_000;
-
 /// What peers say to a node that was taken out.
 const REMOVED: &str = "removed from the cluster";
 
@@ -157,6 +154,7 @@ impl Server {
             data = %config.data.display(), tls = acceptor.is_tls(), connections = config.max_connections, "serving"
         );
         say_how_to_grow(&config, &node, &client);
+        config.max_unsent.get_or_insert_with(|| memory::unsent(memory::available()));
         let edge = Edge::new(App::new(node.clone(), config), hosts, etcd);
         crate::certificates::watch(&edge);
         tokio::spawn(edge.app.clone().find_itself());
@@ -294,22 +292,11 @@ fn options(config: &Config, member: Member, start: Start) -> Options {
     let mut options = Options::new(config.data.clone(), member, config.peer_listen, start);
     options.peer_tls = peer_tls(config);
     options.founding_quota = memory::quota(memory::available());
-    let preset = |bound: u64| config.etcd_history.then_some(bound);
     options.wishes = Wishes {
         quota_bytes: config.is_given("quota").then_some(config.quota.0),
-        history_age: config
-            .is_given("history_age")
-            .then(|| config.history_age.as_millis())
-            .or(preset(A_CENTURY))
-            .map(Millis),
-        history_count: config
-            .is_given("history_count")
-            .then_some(config.history_count)
-            .or(preset(u32::MAX.into())),
-        history_bytes: config
-            .is_given("history_bytes")
-            .then_some(config.history_bytes.0)
-            .or(preset(512 << 20)),
+        history_age: config.is_given("history_age").then(|| Millis(config.history_age.as_millis())),
+        history_count: config.is_given("history_count").then_some(config.history_count),
+        history_bytes: config.is_given("history_bytes").then_some(config.history_bytes.0),
     };
     options.checkpoint_bytes = config.checkpoint_bytes.0;
     options.checkpoint_interval = config.checkpoint_interval.as_duration();

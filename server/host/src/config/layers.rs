@@ -3,9 +3,14 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use super::text::Text;
 use super::{ConfigError, Origin, SETTINGS, file, misspelt, paths};
 
 const FILE_VARIABLE: &str = "CORACLE_CONFIG";
+
+/// What `--etcd-history` stands for: the age is the longest there is.
+const ETCD_HISTORY: [(&str, &str); 3] =
+    [("history_age", "876000h"), ("history_count", "4294967295"), ("history_bytes", "512MiB")];
 
 /// What somebody gave for one setting.
 #[derive(Clone)]
@@ -55,6 +60,14 @@ impl Layers {
         }
         for (name, text) in flags {
             errors.extend(layers.lay(name, Given { text: text.into(), origin: Origin::Flag }).err());
+        }
+        if layers.read("etcd_history", bool::read) == Ok(true) {
+            for (name, text) in ETCD_HISTORY {
+                if layers.of(name).origin == Origin::Default {
+                    let preset = Given { text: text.into(), origin: Origin::Preset("--etcd-history") };
+                    errors.extend(layers.lay(name.to_owned(), preset).err());
+                }
+            }
         }
         (layers, errors)
     }

@@ -60,6 +60,15 @@ fn a_quota_is_wished_for_by_whoever_gives_one() {
 }
 
 #[test]
+fn the_history_of_etcd_is_shown_as_it_is_wished_for() {
+    let config = load(&[("history_count", "7")], &[("CORACLE_ETCD_HISTORY", "true")], None).unwrap();
+    let of_history = config.values().into_iter().filter(|(setting, ..)| setting.name.starts_with("history_"));
+    let lines: Vec<_> = of_history.map(|(_, value, origin)| format!("{value} {origin}")).collect();
+    assert_eq!(lines, ["876000h preset of --etcd-history", "7 flag", "512MiB preset of --etcd-history"]);
+    assert!(config.is_given("history_age"));
+}
+
+#[test]
 fn bad_configurations_are_refused_with_the_setting_named() {
     for (flags, file, expect) in [
         (
