@@ -23,6 +23,7 @@ use crate::lines::Lines;
 use crate::renewals::Renewals;
 use crate::rest::Leave;
 use crate::service::Pools;
+use crate::unsent::Unsent;
 use crate::v2::Tally;
 
 /// See the module; clones are cheap.
@@ -46,6 +47,8 @@ pub struct Shared {
     pub requests: Bound,
     pub waiters: Bound,
     pub streams: Bound,
+    /// Large bodies on their way.
+    pub unsent: Arc<Unsent>,
     pub backups: Backups,
     pub etcd: Clients,
     /// Calls of etcd's v2 API.
@@ -81,6 +84,7 @@ impl App {
             requests: Bound::new(config.max_requests),
             waiters: Bound::new(config.max_waiters),
             streams: Bound::new(config.max_streams),
+            unsent: Unsent::new(config.max_unsent.map_or(u64::MAX, |max| max.0)),
             backups: Backups::default(),
             etcd: Clients::default(),
             v2: Tally::default(),

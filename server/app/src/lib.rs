@@ -21,6 +21,7 @@ pub mod refusal;
 pub mod renewals;
 pub mod rest;
 pub mod soon;
+pub mod unsent;
 pub mod write;
 
 pub mod backup;

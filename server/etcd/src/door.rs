@@ -4,9 +4,13 @@ use coracle_app::App;
 use coracle_store::Principal;
 use http::{HeaderValue, Version, header};
 
-use crate::message::{Request, Response};
+use crate::intake::Intake;
+use crate::message::Response;
 use crate::methods::{self, Method};
 use crate::{gateway, grpc, maintenance, v2};
+
+/// As it comes from a connection.
+pub type Request = http::Request<hyper::body::Incoming>;
 
 /// Where a request leads. `None` is a method that there is not.
 #[derive(Clone, Copy)]
@@ -71,6 +75,9 @@ impl Route {
 
     /// Answer the request. It takes its own place among those that are worked on.
     pub async fn answer(self, app: App, principal: Principal, request: Request) -> Response {
+        let request = Intake::of(&app, request);
+        // What was made of the body takes its room until the answer is there.
+        let _load = request.body().load.clone();
         match self.0 {
             Door::Grpc(method) => grpc::answer(app, principal, method, request).await,
             Door::Json(method) => Box::pin(gateway::answer(app, principal, method, request)).await,

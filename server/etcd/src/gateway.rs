@@ -41,7 +41,13 @@ async fn run(app: App, principal: Principal, method: &Method, request: Request) 
     Ok(match method.run {
         Run::Once(run) => whole(StatusCode::OK, JSON, run(call, read_body(&app, body).await.said()?).await?),
         Run::Answers(run) => lines(run(call, read_body(&app, body).await.said()?).await?),
-        Run::Both(run) => lines(run(call, documents::split(body.into_data_stream()).boxed())?),
+        Run::Both(run) => {
+            let load = body.load.clone();
+            lines(run(
+                call,
+                documents::split(body.into_data_stream()).inspect(move |_| load.clear()).boxed(),
+            )?)
+        }
     })
 }
 

@@ -12,6 +12,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::call::{Answer, Call, Dialect, MESSAGE_BYTES};
 use crate::errors;
+use crate::intake::Load;
 use crate::message::{Request, Response};
 use crate::methods::{Answers, Method, Run};
 
@@ -27,7 +28,7 @@ pub async fn answer(
         Ok((Call::admit(app, principal, method, Dialect::Protobuf, needs_leader)?, &method.run))
     });
     let mut grpc = Grpc::new(Raw).max_decoding_message_size(MESSAGE_BYTES);
-    let response = grpc.streaming(Service(Some(serving)), request).await;
+    let response = grpc.streaming(Service(Some(serving), request.body().load.clone()), request).await;
     let failure =
         Status::from_header_map(response.headers()).map(|status| errors::http_status(status.code()));
     let mut response = response.map(|body| body.map_err(Into::into).boxed_unsync());
@@ -39,7 +40,7 @@ pub async fn answer(
 }
 
 /// One call, or why it is refused.
-struct Service(Option<Answer<(Call, &'static Run)>>);
+struct Service(Option<Answer<(Call, &'static Run)>>, Load);
 
 impl StreamingService<Bytes> for Service {
     type Response = Vec<u8>;
@@ -48,7 +49,7 @@ impl StreamingService<Bytes> for Service {
 
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
         let serving = self.0.take().unwrap_or_else(|| Err(Status::internal("called twice")));
-        let mut requests = request.into_inner().map_err(too_large);
+        let (mut requests, load) = (request.into_inner().map_err(too_large), self.1.clone());
         let answers = async move {
             let (call, run) = serving?;
             let patience = call.app.config.body_timeout.as_duration();
@@ -59,7 +60,7 @@ impl StreamingService<Bytes> for Service {
             match run {
                 Run::Once(run) => Ok(stream::iter([Ok(run(call, one().await?).await?)]).boxed()),
                 Run::Answers(run) => run(call, one().await?).await,
-                Run::Both(run) => run(call, requests.boxed()),
+                Run::Both(run) => run(call, requests.inspect(move |_| load.clear()).boxed()),
             }
         };
         answers.map(|answers| answers.map(tonic::Response::new)).boxed()

@@ -7,6 +7,7 @@ mod door;
 mod errors;
 mod gateway;
 mod grpc;
+mod intake;
 mod message;
 mod methods;
 mod wire;
@@ -21,5 +22,5 @@ mod snapshot;
 mod v2;
 mod watch;
 
-pub use door::{Route, route};
-pub use message::{Body, Request, Response};
+pub use door::{Request, Route, route};
+pub use message::{Body, Response};

@@ -11,13 +11,15 @@ use http::{HeaderValue, StatusCode, header};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited, StreamBody};
-use hyper::body::Incoming;
+use tonic::Status;
+
+use crate::intake::Intake;
 
 /// Of a body that is no gRPC: the largest request that etcd takes, in base64 or percent-encoding.
 pub const BODY_BYTES: usize = 4 * 1024 * 1024;
 
 pub type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
-pub type Request = http::Request<Incoming>;
+pub type Request = http::Request<Intake>;
 pub type Response = http::Response<Body>;
 
 /// An answer that is there.
@@ -42,14 +44,21 @@ fn typed(content_type: &'static str, body: Body) -> Response {
 }
 
 /// The whole body, within its limit and its time.
-pub async fn read_body(app: &App, body: Incoming) -> Result<Bytes, Fault> {
+pub async fn read_body(app: &App, body: Intake) -> Result<Bytes, Fault> {
+    let broken = |how: &str| Fault::new(Code::InvalidArgument, format!("the body is broken: {how}"));
     let collected = Limited::new(body, BODY_BYTES).collect();
     match tokio::time::timeout(app.config.body_timeout.as_duration(), collected).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
             Err(too_large("body_bytes", BODY_BYTES as u64, None))
         }
-        Ok(Err(error)) => Err(Fault::new(Code::InvalidArgument, format!("the body is broken: {error}"))),
+        Ok(Err(error)) => Err(match error.downcast_ref::<Status>() {
+            Some(status) if status.code() == tonic::Code::ResourceExhausted => {
+                Fault::new(Code::Overloaded, "too many large requests at once")
+            }
+            Some(status) => broken(status.message()),
+            None => broken(&error.to_string()),
+        }),
         Err(_) => Err(Fault::new(Code::InvalidArgument, "the body did not come in time")),
     }
 }

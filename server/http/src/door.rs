@@ -16,5 +16,4 @@ mod parting;
 pub mod probes;
 mod span;
 mod unreadable;
-pub mod unsent;
 mod watched;

@@ -1,7 +1,5 @@
 //! ① JSON objects out of a body that comes in pieces, each as soon as it is whole. Each byte is looked at once.
 
-use std::fmt::Display;
-
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, stream};
 use tonic::Status;
@@ -10,16 +8,14 @@ use crate::call::Answer;
 use crate::errors;
 use crate::message::BODY_BYTES;
 
-pub fn split<E: Display>(
-    pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
-) -> impl Stream<Item = Answer<Bytes>> {
+pub fn split(pieces: impl Stream<Item = Answer<Bytes>> + Unpin) -> impl Stream<Item = Answer<Bytes>> {
     stream::try_unfold((pieces, Splitter::default()), |(mut pieces, mut splitter)| async move {
         loop {
             if let Some(document) = splitter.next()? {
                 return Ok(Some((document, (pieces, splitter))));
             }
-            match pieces.next().await.map(|piece| piece.map_err(|error| error.to_string())) {
-                Some(piece) => splitter.bytes.extend_from_slice(&piece.map_err(Status::cancelled)?),
+            match pieces.next().await {
+                Some(piece) => splitter.bytes.extend_from_slice(&piece?),
                 None if splitter.depth == 0 => return Ok(None),
                 None => return Err(Status::invalid_argument("the body ends within a JSON object")),
             }
@@ -69,7 +65,7 @@ mod tests {
     use super::*;
 
     fn read(body: &[u8], piece: usize) -> Vec<Answer<Bytes>> {
-        let pieces = body.chunks(piece).map(|piece| Ok::<_, String>(Bytes::copy_from_slice(piece)));
+        let pieces = body.chunks(piece).map(|piece| Ok(Bytes::copy_from_slice(piece)));
         split(stream::iter(pieces)).collect().now_or_never().unwrap()
     }
 

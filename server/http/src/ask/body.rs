@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use coracle_api::{Code, OCTET_STREAM, Problem, TEXT};
+use coracle_app::unsent::{SMALL, TakenIn, Unsent};
 use coracle_store::ContentType;
 use http::{HeaderMap, header};
 use http_body::Body as _;
@@ -17,8 +18,6 @@ use tokio::time::Instant;
 use crate::ask::call::Call;
 use crate::ask::misplaced;
 use crate::door::message::Request;
-use crate::door::unsent::SMALL;
-use crate::door::unsent::{TakenIn, Unsent};
 use crate::routes::router;
 use crate::say::problem::{Answer, Refused, bad_body, too_large};
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use coracle_api::{Problem, Span};
+use coracle_app::unsent::TakenIn;
 use coracle_app::{Admitted, Caller};
 use coracle_store::command::Condition;
 use coracle_store::{ClaimId, Idempotency, Principal, SessionId, limits};
@@ -17,7 +18,6 @@ use crate::ask::query::{self, Query};
 use crate::door::edge::Edge;
 use crate::door::link::Link;
 use crate::door::message::Request;
-use crate::door::unsent::TakenIn;
 use crate::say::problem::{Answer, bad_body, bad_query};
 
 /// Waits are at most this long.

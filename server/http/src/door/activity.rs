@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_api::Span;
+use coracle_app::unsent::{Rest, SMALL};
 use coracle_host::Config;
 use futures::Stream;
 use http::{HeaderValue, Version, header};
@@ -19,7 +20,6 @@ use tokio::time::Instant;
 use crate::door::edge::Edge;
 use crate::door::guest::Relayed;
 use crate::door::message::{Body, Response};
-use crate::door::unsent::{Rest, SMALL};
 
 /// Longest time between two looks, and shortest.
 const PERIOD: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
@@ -265,7 +265,7 @@ impl Open {
     }
 
     /// A streamed answer is open until its body is dropped, any other until it is made. What is large of either waits in
-    /// [`crate::door::unsent`] for its reader.
+    /// [`coracle_app::unsent`] for its reader.
     pub fn until_sent(self, mut response: Response, edge: Edge) -> Response {
         // HTTP/2 has no such header: there it takes a GOAWAY.
         if self.0.multiplexed.load(Ordering::Relaxed) && response.headers().contains_key(header::CONNECTION) {

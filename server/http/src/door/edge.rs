@@ -4,14 +4,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use coracle_app::App;
-use coracle_host::memory;
 use http::HeaderValue;
 
 use crate::door::guest::Guest;
 use crate::door::hosts::Hosts;
 use crate::door::metrics::Metrics;
 use crate::door::overload::Overload;
-use crate::door::unsent::Unsent;
 use crate::say::made::Made;
 
 /// What each request has at hand: the [`App`], and what only HTTP needs. Clones are cheap.
@@ -24,8 +22,6 @@ pub struct Shared {
     pub metrics: Metrics,
     pub hosts: Hosts,
     pub guest: Guest,
-    /// Large bodies on their way.
-    pub unsent: Arc<Unsent>,
     pub made: Made,
     /// Id of this node, as a header.
     pub member: HeaderValue,
@@ -50,14 +46,12 @@ impl Deref for Shared {
 impl Edge {
     #[must_use]
     pub fn new(app: App, hosts: Hosts, guest: Guest) -> Self {
-        let unsent = app.config.max_unsent.unwrap_or_else(|| memory::unsent(memory::available()));
         Self(Arc::new(Shared {
             member: HeaderValue::from(app.id()),
             overload: Overload::new(app.config.max_requests),
             metrics: Metrics::default(),
             hosts,
             guest,
-            unsent: Unsent::new(unsent.0),
             made: Made::default(),
             app,
         }))

@@ -17,7 +17,7 @@ use crate::ask::call::{Call, Peer};
 use crate::door::account::{self, Account, TRACEPARENT};
 use crate::door::edge::Edge;
 use crate::door::event_source::EventSource;
-use crate::door::guest::Visit;
+use crate::door::guest::{self, Visit};
 use crate::door::hosts;
 use crate::door::link::{Gone, Link, while_there};
 use crate::door::message::{Body, Request, Response};
@@ -52,7 +52,7 @@ impl Service {
         if !request.uri().path().starts_with("/v1/")
             && let Some(visit) = (edge.guest)(&request)
         {
-            return Ok(Box::pin(visited(&edge, visit, request, &peer)).await);
+            return Box::pin(visited(&edge, visit, request, &peer)).await;
         }
         let id = RequestId::next();
         let method = request.method().clone();
@@ -124,14 +124,21 @@ impl Service {
 }
 
 /// The answer of a guest, counted, logged and traced as ours are.
-async fn visited(edge: &Edge, visit: Visit, request: Request, peer: &Peer) -> Response {
+async fn visited(edge: &Edge, visit: Visit, request: Request, peer: &Peer) -> Result<Response, Gone> {
     let (started, id, method) = (Instant::now(), RequestId::next(), request.method().clone());
     let mut account = Account::open(edge, &request, peer, id);
-    let closes = request.version() < Version::HTTP_2 && (is_last(&request) || edge.is_leaving());
+    // HTTP/2 finds out by its pings whether somebody is still there.
+    let is_alone = request.version() < Version::HTTP_2;
+    let closes = is_alone && (is_last(&request) || edge.is_leaving());
     let checked = if visit.is_open_to_browsers { check(edge, &request, peer) } else { Ok(()) };
     let answer = checked.map(|()| (visit.answer)(edge.app.clone(), peer.principal.clone(), request));
     let handled = Box::pin(async move { Ok(answer?.await.map(Body::Guest)) });
-    let mut response = sound(&id, account.as_deref(), handled).await;
+    let answer = sound(&id, account.as_deref(), handled);
+    let mut response =
+        if is_alone && visit.waits { while_there(peer.link.clone(), answer).await? } else { answer.await };
+    if is_alone && let Body::Guest(body) = response.body_mut() {
+        guest::probe_meanwhile(body, &peer.link, edge);
+    }
     if let Some(Carried(problem)) = response.extensions_mut().remove() {
         response = written(edge, *problem, &id, account.as_deref_mut());
     }
@@ -147,7 +154,7 @@ async fn visited(edge: &Edge, visit: Visit, request: Request, peer: &Peer) -> Re
     if let Some(account) = &mut account {
         (account.route, account.status) = (visit.route, Some(status));
     }
-    response
+    Ok(response)
 }
 
 /// Whether no request can follow on its connection: the end of its body is in doubt, or too far away.

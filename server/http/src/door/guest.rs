@@ -2,19 +2,22 @@
 
 use std::error::Error;
 use std::pin::Pin;
+use std::sync::Weak;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use coracle_app::App;
+use coracle_app::unsent::{Rest, SMALL};
 use coracle_store::Principal;
 use futures::future::BoxFuture;
-use http_body::Frame;
+use http_body::{Body as _, Frame};
+use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 
 use crate::door::activity::Open;
 use crate::door::edge::Edge;
+use crate::door::link::{Link, Presence};
 use crate::door::message::Request;
-use crate::door::unsent::{Rest, SMALL};
 
 pub type GuestBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 
@@ -27,14 +30,26 @@ pub struct Visit {
     pub route: &'static str,
     /// Its `Host` and `Origin` are checked.
     pub is_open_to_browsers: bool,
-    /// Its time is counted as that of a wait.
+    /// Its time is counted as that of a wait, which ends when its caller is gone.
     pub waits: bool,
     /// An answer whose status does not say how it has ended has another one among its extensions.
     pub answer:
         Box<dyn FnOnce(App, Principal, Request) -> BoxFuture<'static, http::Response<GuestBody>> + Send>,
 }
 
-/// The body of a guest's answer, with its trailers. What is large of it waits in [`crate::door::unsent`] for its reader.
+/// Have the connection probed while a stream is open: it may be silent for ever, and so would be a machine that is lost.
+pub fn probe_meanwhile(body: &mut GuestBody, link: &Weak<Link>, edge: &Edge) {
+    if body.size_hint().exact().is_none() {
+        let presence = Presence::listening(link.clone(), edge.config.idle_timeout.as_duration());
+        let keep = move |frame| {
+            let _kept = &presence;
+            frame
+        };
+        *body = std::mem::take(body).map_frame(keep).boxed_unsync();
+    }
+}
+
+/// The body of a guest's answer, with its trailers. What is large of it waits in [`coracle_app::unsent`] for its reader.
 pub struct Relayed {
     pub body: GuestBody,
     pub rest: Option<Rest>,

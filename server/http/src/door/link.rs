@@ -1,8 +1,8 @@
 //! ① The link to a caller: whether somebody is still at the other end of a connection.
 //!
-//! A machine that loses power or network closes nothing. So while a caller waits in a line or holds something, the kernel
-//! probes its connection (TCP keepalive), and nothing is renewed or handed out for a caller that does not acknowledge.
-//! Other connections are not probed.
+//! A machine that loses power or network closes nothing. So while a caller waits in a line, holds something or listens to
+//! a stream without heartbeats, the kernel probes its connection (TCP keepalive), and nothing is renewed or handed out for a
+//! caller that does not acknowledge. Other connections are not probed.
 
 #[cfg(target_os = "linux")]
 mod kernel;

@@ -5,12 +5,12 @@ use std::task::{Context, Poll};
 
 use axum::body;
 use bytes::Bytes;
+use coracle_app::unsent::TooSlow;
 use futures::Stream;
 use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 
 use crate::door::guest::GuestBody;
-use crate::door::unsent::TooSlow;
 
 pub type Request = http::Request<Incoming>;
 pub type Response = http::Response<Body>;

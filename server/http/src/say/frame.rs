@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coracle_api::{Instant, Problem, TraceParent};
+use coracle_app::unsent::TooSlow;
 use coracle_recipes::{Described, counter, election, group};
 use coracle_store::{Cause, Change, Event, Family, Record, Revision, Session, SessionId, Timestamp, session};
 use futures::{Stream, StreamExt};
 use http::{HeaderName, HeaderValue, header};
 
 use crate::door::message::{Body, Response};
-use crate::door::unsent::TooSlow;
 use crate::say::{json, wire};
 
 /// A buffer of finished frames in one of the two forms.

@@ -31,7 +31,11 @@ impl Presence {
         // The kernel's patience also ends a reader that is only slow, so it is as short as the ttl only where nothing else
         // would notice a loss.
         let is_visible = link.upgrade().is_some_and(|link| other_end(&link).is_some());
-        let patience = if is_visible { ttl.max(idle_timeout) } else { ttl };
+        Self::listening(link, if is_visible { ttl.max(idle_timeout) } else { ttl })
+    }
+
+    /// Of a caller that only listens, and would not notice that it was given up: its connection outlives such an outage.
+    pub fn listening(link: Weak<Link>, patience: Duration) -> Self {
         Self::new(link, Some(patience.min(Duration::from_hours(24)) + PROBE_AFTER))
     }
 

@@ -1,6 +1,6 @@
 //! ⑦ An open watch as bytes: frames, and large ones in pieces.
 //!
-//! A large frame waits in [`crate::door::unsent`], and others who watch the same send the same one ([`crate::say::made`]). One that
+//! A large frame waits in [`coracle_app::unsent`], and others who watch the same send the same one ([`crate::say::made`]). One that
 //! had to go from there, because its client did not read, is made again when the client reads on.
 
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_app::follow::{Frame, Items, Keys, Position, Stream};
+use coracle_app::unsent::{Rest, SMALL, TooSlow};
 use coracle_store::{Change, Revision};
 use tokio::time::Instant;
 
 use super::{Asked, Told};
 use crate::door::edge::Edge;
-use crate::door::unsent::{Rest, SMALL, TooSlow};
 use crate::say::frame::Frames;
 use crate::say::made::{Kind, What};
 use crate::say::{json, wire};

@@ -1,6 +1,6 @@
-//! ⑦ Large bodies on their way: what clients have sent and nobody has answered, and answers that nobody has taken yet.
+//! Large bodies on their way: what clients have sent and nobody has answered, and answers that nobody has taken yet.
 //!
-//! One bound for all connections of a node. A connection keeps what it is given until the last byte is taken, so large
+//! One bound for all connections and protocols of a node. A connection keeps what it is given until the last byte is taken, so large
 //! answers stay here and go out in small pieces; streams that send the same share it. When there is too much, the answer
 //! of which nothing was taken for longest goes. Whoever reads it can have it made again, or learns that it was too slow.
 
@@ -45,6 +45,7 @@ struct Body {
 }
 
 impl Unsent {
+    #[must_use]
     pub fn new(max: u64) -> Arc<Self> {
         Arc::new(Self { max: usize::try_from(max).unwrap_or(usize::MAX), held: Mutex::default() })
     }
@@ -123,6 +124,7 @@ pub struct TakenIn {
 }
 
 impl TakenIn {
+    #[must_use]
     pub fn nothing(unsent: Arc<Unsent>) -> Self {
         Self { unsent, bytes: 0 }
     }
@@ -173,6 +175,7 @@ impl Rest {
     }
 
     /// Bytes that were taken.
+    #[must_use]
     pub fn taken(&self) -> usize {
         self.at
     }
