@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A session: 63 bits, never zero, written as 16 lower-case hex digits.
+/// A session: 64 bits, never zero, written as 16 lower-case hex digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(u64);
 
@@ -15,10 +15,10 @@ pub struct SessionId(u64);
 pub struct InvalidSessionId(pub String);
 
 impl SessionId {
-    /// `None` for zero and when the top bit is set.
+    /// `None` for zero.
     #[must_use]
     pub const fn new(id: u64) -> Option<Self> {
-        if id == 0 || id >> 63 == 1 { None } else { Some(Self(id)) }
+        if id == 0 { None } else { Some(Self(id)) }
     }
 
     #[must_use]
@@ -67,9 +67,8 @@ mod tests {
         assert_eq!(id.to_string(), "000000007587d8aa");
         assert_eq!("000000007587D8AA".parse(), Ok(id));
         assert_eq!(serde_json::from_str::<SessionId>("\"000000007587d8aa\"").unwrap(), id);
-        for bad in
-            ["", "7587d8aa", "0000000000000000", "8000000000000000", "+00000007587d8aa", "00000000 587d8aa"]
-        {
+        assert_eq!("ffffffffffffffff".parse().map(SessionId::value), Ok(u64::MAX), "the lease -1");
+        for bad in ["", "7587d8aa", "0000000000000000", "+00000007587d8aa", "00000000 587d8aa"] {
             assert!(bad.parse::<SessionId>().is_err(), "{bad}");
         }
     }

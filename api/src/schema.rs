@@ -71,8 +71,8 @@ pub const DURATION: &str =
     r"^(([0-9]+(ms|s|m|h|d))+|\s*[0-9_.]+(\s*[A-Za-z]+\s*[0-9_.]+)*(\s*[A-Za-z]+)?\s*)$";
 /// The same as the server writes it.
 const WRITTEN_DURATION: &str = r"^([0-9]+|([0-9]+(\.[0-9]+)?(ms|s|m|h|d))+)$";
-/// Text of a session id: the top bit is never set.
-pub const SESSION: &str = "^[0-7][0-9a-fA-F]{15}$";
+/// Text of a session id.
+pub const SESSION: &str = "^[0-9a-fA-F]{16}$";
 
 fn described(mut schema: Schema, description: &str) -> Schema {
     schema.insert("description".to_owned(), description.into());

@@ -200,3 +200,32 @@ async fn what_cannot_be_imported_is_named() {
     refuses(url, &format!("{url}/elsewhere"), &[], 3, "etcd: it has no JSON API").await;
     refuses(url, url, &["--etcd-user", "root"], 2, "needs a password").await;
 }
+
+#[tokio::test]
+async fn a_restored_source_is_imported_and_one_of_the_future_is_refused_by_a_dry_run() {
+    let cluster = Cluster::start(1).await;
+    let (url, http) = (&cluster.nodes[0].url(), cluster.nodes[0].http());
+    let at = |revision| Contents { revision, keys: vec![entry("k", b"v", 0)], ..Contents::default() };
+    for options in [&["--dry-run"][..], &[]] {
+        refuses(url, &saved(cluster.folder(), at(1 << 60)), options, 1, "raise the revision").await;
+    }
+    // Of an epoch that began in 2020.
+    let (empty, restored) = (contents(http, 0).await, at(1_600_000_000_000_007));
+    let file = saved(cluster.folder(), restored.clone());
+    imports(url, &file, &["--dry-run"], json!({"written": 1})).await;
+    assert_eq!(contents(http, 0).await, empty);
+    imports(url, &file, &[], json!({"written": 1})).await;
+    has(http, &restored).await;
+}
+
+#[tokio::test]
+async fn a_lease_that_is_here_with_another_ttl_is_not_adopted() {
+    let cluster = Cluster::start(1).await;
+    let (url, http) = (&cluster.nodes[0].url(), cluster.nodes[0].http());
+    let file = saved(cluster.folder(), many());
+    ask(http, "/v3/lease/grant", json!({"ID": 2, "TTL": 600})).await;
+    for option in ["--dry-run", "--overwrite"] {
+        refuses(url, &file, &[option], 4, "here=600s source=7200s").await;
+    }
+    assert_eq!(contents(http, 0).await.keys, []);
+}

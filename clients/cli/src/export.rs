@@ -15,7 +15,7 @@ use crate::bytes_arg::{bytes, readable};
 use crate::connection::Connection;
 use crate::content_types::ContentTypes;
 use crate::exit::{ERROR, Failure};
-use crate::files::{Target, target};
+use crate::files::{Target, Unmappable, target};
 use crate::progress::{Progress, size};
 use crate::script;
 
@@ -23,11 +23,15 @@ pub const EXAMPLES: &str = "Examples:
   coracle kv export ./copy --prefix app/etc/
   coracle kv export ./copy --prefix app/etc/ --revision 41
 
-A key PREFIXa/b becomes the file a/b below DIR; a key that ends with / becomes a directory. All files show one
-revision. Each file appears whole or not at all, and one that is there already, byte for byte, is left alone: a run
-that was interrupted can simply be repeated. Files that are not in the store are left alone too. Keys that cannot be
-files (a part that is empty, . or .., a zero byte, a file and a folder of one name) are named and the exit code is 1.
+A key PREFIXa/b becomes the file a/b below DIR; a key that ends with / becomes a directory. All files show one \
+revision. Each file appears whole or not at all, and one that is there already, byte for byte, is left alone: a run \
+that was interrupted can simply be repeated. Files that are not in the store are left alone too. Keys that cannot be \
+files (a part that is empty, . or .., a zero byte, too long, a file and a folder of one name) \
+are named and the exit code is 1.
 Content types other than plain text and bytes are noted for `kv import`, in ..content-types.json of each folder.";
+
+/// What the system takes of a path, less the name of a draft or of the content types beside a file.
+const PATH_BYTES: usize = if cfg!(target_os = "linux") { 4096 } else { 1024 } - 32;
 
 #[derive(Debug, clap::Args)]
 pub struct Export {
@@ -83,7 +87,9 @@ pub async fn run(connection: &Connection, args: Export) -> Result<(), Failure> {
     let mut summary = Summary { revision, ..Summary::default() };
     let mut writer = TreeWriter::new(&args.directory)?;
     let files = writer.plan(&keys, prefix.len(), &mut summary)?;
-    for key in keys.iter().filter(|key| matches!(target(&key[prefix.len()..]), Ok(Target::Directory(_)))) {
+    let is_directory =
+        |key: &&Vec<u8>| matches!(writer.target(&key[prefix.len()..]), Ok(Target::Directory(_)));
+    for key in keys.iter().filter(is_directory) {
         if !read(&kv, key, revision).await?.bytes.is_empty() {
             say!("coracle: it becomes a directory, without its value key={}", readable(key));
         }
@@ -152,6 +158,8 @@ async fn read(kv: &Kv, key: &[u8], revision: u64) -> Result<Value, Failure> {
 /// Writes below one directory and nowhere else.
 struct TreeWriter<'a> {
     root: &'a Path,
+    /// Of its absolute path, by which drafts of files are made.
+    root_bytes: usize,
     /// Directories, relative to the root, known to be real directories.
     checked: HashSet<PathBuf>,
 }
@@ -159,7 +167,12 @@ struct TreeWriter<'a> {
 impl<'a> TreeWriter<'a> {
     fn new(root: &'a Path) -> Result<Self, Failure> {
         fs::create_dir_all(root).map_err(|error| at(root, &error))?;
-        Ok(Self { root, checked: HashSet::new() })
+        let root_bytes = std::path::absolute(root)?.as_os_str().len();
+        Ok(Self { root, root_bytes, checked: HashSet::new() })
+    }
+
+    fn target(&self, name: &[u8]) -> Result<Target, Unmappable> {
+        if self.root_bytes + name.len() > PATH_BYTES { Err(Unmappable::LongPath) } else { target(name) }
     }
 
     /// The keys that become files, with their paths. Directories are made at once; keys that cannot be files
@@ -170,7 +183,7 @@ impl<'a> TreeWriter<'a> {
         prefix: usize,
         summary: &mut Summary,
     ) -> Result<Vec<(Vec<u8>, PathBuf)>, Failure> {
-        let targets: Vec<_> = keys.iter().map(|key| target(&key[prefix..])).collect();
+        let targets: Vec<_> = keys.iter().map(|key| self.target(&key[prefix..])).collect();
         let folders: HashSet<&Path> = targets
             .iter()
             .flatten()

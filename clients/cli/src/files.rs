@@ -127,6 +127,7 @@ pub enum Unmappable {
     Nul,
     /// A part is longer than 255 bytes.
     LongPart,
+    LongPath,
     Reserved,
 }
 
@@ -138,6 +139,7 @@ impl std::fmt::Display for Unmappable {
             Unmappable::DotPart => "it has a part . or ..",
             Unmappable::Reserved => "content types are kept under that name",
             Unmappable::Nul => "it holds a zero byte",
+            Unmappable::LongPath => "it is longer than a path may be",
             Unmappable::LongPart => "it has a part longer than 255 bytes",
         })
     }

@@ -26,9 +26,10 @@ const EXAMPLES: &str = "Examples:
   coracle import-etcd https://etcd1:2379 --etcd-cacert ca.pem --etcd-user root --prefix /service/
   coracle import-etcd snapshot.db
 
-Keys keep their values and leases, leases their ids and times to live, which begin anew. The revision here is first
-raised above that of the source; keys get new revisions, and version 1. Nothing is deleted, and only what differs is
+Keys keep their values and leases, leases their ids and times to live, which begin anew. The revision here is first \
+raised above that of the source; keys get new revisions, and version 1. Nothing is deleted, and only what differs is \
 written, so a run that was interrupted can simply be repeated. The keys are held in memory meanwhile.
+
 History, users and the keys of the v2 API are not brought over. A node has the steps of a move at /docs/MOVING.";
 
 /// Of the keys that something is wrong with, so many are named.
@@ -98,13 +99,13 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
         say!("coracle: nothing was imported; --overwrite replaces these {}", plan.different.len());
         return Err(Failure::Exit(REFUSED));
     }
+    if before <= source_revision {
+        here.leap(source_revision.saturating_add(1), args.dry_run).await?;
+    }
     let written = if args.dry_run {
         say!("coracle: nothing was changed; without --dry-run it would be this");
         write::foreseen(&plan)
     } else {
-        if before <= source_revision {
-            here.leap(source_revision.saturating_add(1)).await?;
-        }
         write::all(&here, &plan).await?
     };
     if let Some(now) = source.revision(prefix).await.filter(|now| *now > source_revision) {

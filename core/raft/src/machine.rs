@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use coracle_store::{Change, Flaw, Level, Reply};
+use coracle_store::{Change, Flaw, Level, Reply, Revision, SessionId, Store};
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -75,6 +75,7 @@ impl RaftStateMachine<Types> for Machine {
         let (replies, changes) = {
             let mut applied = self.shared.write();
             let (before, locked) = (applied.store.revision(), tokio::time::Instant::now());
+            let leases_before = applied.store.leases_after(u64::MAX).0;
             let mut replies = Vec::with_capacity(batch.len());
             for (entry, responder) in batch {
                 // A panic is a broken invariant: nothing more may be applied to, or served from, this state.
@@ -105,15 +106,15 @@ impl RaftStateMachine<Types> for Machine {
                     replies.push((responder, reply));
                 }
             }
-            let changes: Option<Vec<Arc<Change>>> = match self.shared.hub.watchers() {
-                0 => Some(Vec::new()),
-                _ => applied.store.changes_after(before).ok().map(|changes| changes.cloned().collect()),
+            let changes = match self.shared.hub.watchers() {
+                0 => Some(News::default()),
+                _ => News::since(&applied.store, before, leases_before),
             };
             self.shared.apply_micros.time(locked.elapsed());
             (replies, changes)
         };
         self.mark();
-        self.announce(changes.as_deref());
+        self.announce(changes.as_ref());
         for (responder, reply) in replies {
             responder.send(reply);
         }
@@ -142,15 +143,32 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
+/// What a batch of entries has done.
+#[derive(Default)]
+struct News {
+    changes: Vec<Arc<Change>>,
+    leases: Vec<SessionId>,
+}
+
+impl News {
+    fn since(store: &Store, revision: Revision, leases: u64) -> Option<Self> {
+        let changes = store.changes_after(revision).ok()?.cloned().collect();
+        Some(Self { changes, leases: store.leases_after(leases).1?.map(|(id, _)| id).collect() })
+    }
+}
+
 impl Machine {
     /// Wake those whom the changes concern; `None` if they cannot be told apart any more: everybody.
-    fn announce(&self, changes: Option<&[Arc<Change>]>) {
+    fn announce(&self, changes: Option<&News>) {
         let (index, revision) = {
             let applied = self.shared.read();
             (applied.position.map_or(0, |id| id.index), applied.store.revision())
         };
         match changes {
-            Some(changes) => self.shared.hub.publish(changes.iter()),
+            Some(News { changes, leases }) => {
+                self.shared.hub.publish(changes.iter());
+                self.shared.hub.publish_leases(leases, revision);
+            }
             None => self.shared.hub.publish_all(revision),
         }
         self.shared.revision.advance(revision.0);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use coracle_store::{Change, Revision, Selection, WatcherId, Watchers};
+use coracle_store::{Change, Revision, Selection, SessionId, WatcherId, Watchers};
 use futures::task::AtomicWaker;
 
 /// Everybody who waits for changes on this node.
@@ -63,6 +63,21 @@ impl Hub {
             inner.index.matching(change, &mut |id| {
                 if let Some(slot) = inner.slots.get(&id) {
                     slot.tell(change.revision);
+                }
+            });
+        }
+    }
+
+    /// Tell who watches one of these leases, which are in no change, of the revision that there is.
+    pub fn publish_leases(&self, leases: &[SessionId], revision: Revision) {
+        if leases.is_empty() {
+            return;
+        }
+        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        for lease in leases {
+            inner.index.of_session(*lease, &mut |id| {
+                if let Some(slot) = inner.slots.get(&id) {
+                    slot.tell(revision);
                 }
             });
         }

@@ -6,10 +6,10 @@ use crate::claim::{self, ClaimId, Step};
 use crate::command::{Action, Command, Comparison, Condition, Operation, Principal, Transaction};
 use crate::ids::{Key, Timestamp};
 use crate::level::Level;
-use crate::limits::{CHANGE_BYTES, IDEMPOTENCY_KEY_BYTES, OPERATIONS, TRANSACTION_KEYS};
-use crate::operations::{bounded, check_key, written_once};
+use crate::limits::{CHANGE_BYTES, IDEMPOTENCY_KEY_BYTES, KEY_OVERHEAD, OPERATIONS, TRANSACTION_KEYS};
+use crate::operations::{bounded, check_named, written_once};
 use crate::program::Program;
-use crate::record::Record;
+use crate::record::{Change, Record};
 use crate::reply::{Outcome, Refusal, Reply, TransactionOutcome};
 use crate::store::{State, Store};
 use crate::txn::{Txn, View};
@@ -44,6 +44,13 @@ impl Store {
             Refusal::SessionExpired(id) => View::of(state).check_epoch(id).err().unwrap_or(refusal),
             refusal => refusal,
         });
+        // What is larger than the whole quota says nothing of how full that is.
+        if let Err(Refusal::QuotaExceeded(_, quota)) = result
+            && let bytes = (command.len() + KEY_OVERHEAD) as u64
+            && bytes <= quota
+        {
+            state.wanted = bytes.max(quota.saturating_sub(state.keys.live_bytes) + 1);
+        }
         let reply = Reply { revision: state.revision, replayed: false, result };
         if let Some(asked) = &idempotency {
             state.replies.remember(level, state.now, &principal, asked, &reply);
@@ -89,11 +96,22 @@ fn change(
     }
     if state.revision > before {
         claim::end_stakes(state, program, spared);
-        if state.history.bytes() > kept + CHANGE_BYTES && state.level >= Level::FIVE {
+        if is_huge(state, state.history.bytes().saturating_sub(kept)) && state.level >= Level::FIVE {
             state.forget_history();
         }
     }
     result
+}
+
+/// Whether the newest change is over its bound, if the history counts so many bytes of it.
+fn is_huge(state: &State, counted: usize) -> bool {
+    let names = |change: &Arc<Change>| {
+        let records = change.events.iter().flat_map(|event| [&event.record, &event.previous]).flatten();
+        records.map(|record| record.content_type.name_bytes()).sum::<usize>()
+    };
+    // The two names of an event are less than four times what is counted of it.
+    counted > CHANGE_BYTES / 5
+        && counted + state.history.change(state.revision).map_or(0, names) > CHANGE_BYTES
 }
 
 /// One entry being applied.
@@ -146,7 +164,7 @@ impl Entry<'_> {
         if conditions.len() > OPERATIONS || then.len() + otherwise.len() > OPERATIONS {
             return Err(Refusal::TooManyOperations(OPERATIONS as u64));
         }
-        conditions.iter().try_for_each(check_condition)?;
+        conditions.iter().try_for_each(|condition| check_condition(condition, self.txn.level()))?;
         // Both branches are checked, so that a mistake does not wait for its day.
         written_once(&then, self.txn.revision())?;
         written_once(&otherwise, self.txn.revision())?;
@@ -181,20 +199,20 @@ fn check_guards(view: View<'_>, program: &dyn Program, guards: &[Condition]) -> 
         return Err(Refusal::TooManyOperations(OPERATIONS as u64));
     }
     for (position, guard) in (0..).zip(guards) {
-        check_condition(guard)?;
+        check_condition(guard, view.level())?;
         holds(view, program, guard).map_err(|refusal| refusal.unwrap_or(Refusal::GuardFailed(position)))?;
     }
     Ok(())
 }
 
 /// Users' conditions are about users' keys.
-fn check_condition(condition: &Condition) -> Result<(), Refusal> {
+fn check_condition(condition: &Condition, level: Level) -> Result<(), Refusal> {
     match condition {
         Condition::Exists(key, _)
         | Condition::ModRevision(key, ..)
         | Condition::CreateRevision(key, ..)
         | Condition::Version(key, ..)
-        | Condition::Value(key, ..) => check_key(key),
+        | Condition::Value(key, ..) => check_named(key, level),
         Condition::Alive(_) | Condition::Program(_) => Ok(()),
     }
 }

@@ -11,8 +11,9 @@ use minicbor::{Decode, Encode};
 
 use crate::apply::Entry;
 use crate::command::Comparison;
+use crate::epoch::Epoch;
 use crate::history::History;
-use crate::ids::{Family, Key, Millis, Revision, SessionId, Value};
+use crate::ids::{Family, Key, Millis, Revision, SessionId, Timestamp, Value};
 use crate::record::{Cause, Record};
 use crate::reply::{Outcome, Refusal};
 use crate::store::Store;
@@ -22,15 +23,21 @@ use crate::watch::Selection;
 pub(crate) use lease::Leases;
 pub use lease::is_lease;
 pub use query::{Found, Gathering, Query, Sort};
+pub use transact::Room;
 
 /// The revision of a store in which etcd has written nothing.
 pub const FIRST: Revision = Revision(1);
-/// As far as a leap goes: well below the revisions of an epoch that begins today.
-pub const FARTHEST: Revision = Revision(1_000_000_000_000_000);
 /// Longest life of a lease.
 pub const LONGEST_TTL: Millis = Millis(9_000_000_000_000);
 /// Bytes of the keys and values in the answer of a transaction that writes: it travels between nodes in one frame.
 pub const ANSWER_BYTES: usize = 24 * 1024 * 1024;
+
+/// As far as a leap goes at a time: to all that a restored cluster can have reached, and not into the epoch of a later restore.
+#[must_use]
+pub fn farthest(now: Timestamp) -> Revision {
+    // A restore takes the next second. That of 2001 is the least, whatever a clock says.
+    Epoch((now.0 / 1000 + 2).clamp(1_000_000_000, Epoch::LAST.0)).start()
+}
 
 /// What one entry does.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -232,8 +239,8 @@ impl Entry<'_> {
                 query::view_at(state, Some(floor))?;
                 state.floor = floor;
             }
-            Ask::Leap(to) if to > FARTHEST => {
-                return Err(Refusal::OutOfBounds("revision".into(), FARTHEST.0, to.0));
+            Ask::Leap(to) if to > farthest(self.txn.now()) => {
+                return Err(Refusal::OutOfBounds("revision".into(), farthest(self.txn.now()).0, to.0));
             }
             Ask::Leap(to) => {
                 let state = &mut *self.txn.state;
@@ -264,12 +271,10 @@ impl Store {
         query::view_at(&self.state, at)
     }
 
-    /// What a transaction without writes answers.
-    ///
-    /// # Errors
-    /// As [`Self::etcd_view`]; [`Refusal::Malformed`] if it comes to a write.
-    pub fn etcd_read(&self, transaction: &Transaction) -> Result<Transacted, Refusal> {
-        transact::read(&self.state, transaction)
+    /// Why a lease has ended, if this process has seen that not long ago.
+    #[must_use]
+    pub fn end_of_lease(&self, id: SessionId) -> Option<Cause> {
+        self.state.leases.end_of(id)
     }
 
     /// Leases that began (true) or ended after so many had, which no history tells; `None` if they are too many to be

@@ -52,7 +52,8 @@ impl Timestamp {
 #[cbor(transparent)]
 pub struct Millis(#[n(0)] pub u64);
 
-/// A session: 63 bits chosen at random by the proposer, printed as 16 hex digits. Zero is never a session.
+/// A session: 63 bits chosen at random by the proposer, or any 64 that a client of etcd chooses for its lease; printed as
+/// 16 hex digits. Zero is never a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct SessionId(#[n(0)] pub u64);
@@ -66,13 +67,13 @@ impl fmt::Display for SessionId {
 impl std::str::FromStr for SessionId {
     type Err = ();
 
-    /// Exactly 16 hex digits of either case, not zero, top bit clear.
+    /// Exactly 16 hex digits of either case, not zero.
     fn from_str(s: &str) -> Result<Self, ()> {
         if s.len() != 16 || !s.bytes().all(|b| b.is_ascii_hexdigit()) {
             return Err(());
         }
         match u64::from_str_radix(s, 16) {
-            Ok(id) if id != 0 && id >> 63 == 0 => Ok(Self(id)),
+            Ok(id) if id != 0 => Ok(Self(id)),
             _ => Err(()),
         }
     }

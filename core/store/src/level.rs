@@ -11,7 +11,7 @@
 //! | 2 | each grant has its own token, no entry's time grows with what lies there |
 //! | 3 | requests are written down beside what they claim; a receiver has a second to collect its messages |
 //! | 4 | dropped messages and permanent instances are counted; a delay must end in time; a break opens a closed lock; epochs |
-//! | 5 | etcd's transactions, leases and compaction, and its keys of version 2; a huge change is not kept in the history |
+//! | 5 | etcd's transactions, leases and compaction, and its keys of version 2; a huge change is not kept in the history; a key of any length is read, compared and deleted |
 //!
 //! `txn.level() < Level::TWO` asks for the rules of before. What they do stands together, in `former` modules, and goes
 //! when no log of that level has to be opened any more.

@@ -15,8 +15,10 @@ pub const OPERATIONS: usize = 128;
 pub const DELETE_SLICE: usize = 2_000;
 /// Keys deleted by the ranges of one transaction, which is done whole or not at all.
 pub const TRANSACTION_KEYS: usize = 10_000;
-/// Bytes of one change, as the history counts them. A row of a snapshot has 63 MiB, for values and what they were: with a
-/// larger change the history begins anew.
+/// Bytes of one row of a snapshot.
+pub const ROW_BYTES: usize = 63 * 1024 * 1024;
+/// Bytes of one change, as the history counts them and with the names of its content types. It is one row, with values and
+/// what they were: with a larger change the history begins anew.
 pub const CHANGE_BYTES: usize = 30 * 1024 * 1024;
 /// Changes forgotten by one compaction entry.
 pub const COMPACT_SLICE: usize = 10_000;

@@ -28,7 +28,7 @@ impl Entry<'_> {
             Operation::Delete(delete) => self.delete(delete),
             Operation::DeleteRange(range) => self.delete_range(&range),
             Operation::Get(key) => {
-                check_key(&key)?;
+                check_named(&key, self.txn.level())?;
                 let record = answer(self.txn.get(&key));
                 Ok(Outcome::Got(key, record))
             }
@@ -72,7 +72,7 @@ impl Entry<'_> {
 
     fn delete(&mut self, delete: Delete) -> Result<Outcome, Refusal> {
         let Delete { key, precondition, return_previous } = delete;
-        check_key(&key)?;
+        check_named(&key, self.txn.level())?;
         let current = self.txn.get(&key).cloned();
         check_precondition(&key, precondition, current.as_ref())?;
         let deleted = u64::from(self.txn.delete(&key, Cause::Command));
@@ -202,9 +202,14 @@ fn check_family(key: &Key) -> Result<(), Refusal> {
 }
 
 /// A key of the KV family with a name.
-pub(crate) fn check_key(key: &Key) -> Result<(), Refusal> {
+fn check_key(key: &Key) -> Result<(), Refusal> {
     check_family(key)?;
     bounded("key", key.name().len(), 1..=KEY_BYTES)
+}
+
+/// The same of a key that is not written. A client of etcd may have made it, of any length.
+pub(crate) fn check_named(key: &Key, level: Level) -> Result<(), Refusal> {
+    if level >= Level::FIVE && key.name().len() > KEY_BYTES { check_family(key) } else { check_key(key) }
 }
 
 fn check_value(value: &Value, content_type: &ContentType) -> Result<(), Refusal> {

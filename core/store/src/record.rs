@@ -47,6 +47,13 @@ pub enum ContentType {
     Other(#[n(0)] Box<Box<str>>),
 }
 
+impl ContentType {
+    /// What it takes beside what each one takes.
+    pub(crate) fn name_bytes(&self) -> usize {
+        if let Self::Other(name) = self { name.len() } else { 0 }
+    }
+}
+
 /// Why an event happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]

@@ -43,6 +43,8 @@ pub struct State {
     pub(crate) claims: Claims,
     pub(crate) unsaved: Unsaved,
     pub(crate) leases: Leases,
+    /// Bytes of the last write that the quota has refused. Only there for [`Store::is_full`], and in no row.
+    pub(crate) wanted: u64,
     /// Where the events of an entry are gathered, only there to be reused.
     pub(crate) scratch: Vec<Event>,
     /// Of the entry that is being applied, only there for its change.
@@ -210,6 +212,11 @@ impl Store {
     /// The same for each family that has any.
     pub fn live_bytes_by_family(&self) -> impl Iterator<Item = (Family, u64)> {
         self.state.keys.families()
+    }
+    /// Whether the quota has no room at all, or still none for the last write that it has refused.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.live_bytes().saturating_add(self.state.wanted.max(1)) > self.state.settings.quota_bytes
     }
     /// Sizes for metrics and compaction duty: number of changes, their bytes, time of the oldest.
     #[must_use]

@@ -47,6 +47,9 @@ impl<'a> View<'a> {
     pub fn epoch(self) -> Epoch {
         self.state.epoch
     }
+    pub(crate) fn level(self) -> Level {
+        self.state.level
+    }
     /// Refuse a session of an epoch before this one.
     ///
     /// # Errors
@@ -137,7 +140,7 @@ impl<'a> View<'a> {
         after: Option<SessionId>,
     ) -> impl DoubleEndedIterator<Item = Cow<'a, Arc<Session>>> + use<'a> {
         let after = after.unwrap_or(SessionId(0));
-        let start = session::key(SessionId(after.0.saturating_add(1)));
+        let start = session::key(after).within(&[&[0]]);
         match self.at {
             None => Either::Now(self.state.sessions.after(after).map(Cow::Borrowed)),
             Some(_) => Either::Then(self.seek(&start).map(|(_, record)| stored_session(record))),

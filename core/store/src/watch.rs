@@ -144,6 +144,12 @@ impl Watchers {
         }
     }
 
+    /// Call `found` for each watcher of just this session.
+    pub fn of_session(&self, id: SessionId, found: &mut dyn FnMut(WatcherId)) {
+        let lists = [self.sessions.get(&id), self.keys.get(&session::key(id))];
+        lists.into_iter().flatten().flatten().for_each(|id| found(*id));
+    }
+
     /// Number of watchers.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coracle_raft::files::{self, Space};
 use coracle_raft::node::{Circumstance, Figures};
 use coracle_raft::world;
-use coracle_store::{Family, HistorySize};
+use coracle_store::{Family, HistorySize, Store};
 use tokio::time::Instant;
 
 use crate::App;
@@ -39,6 +39,13 @@ pub async fn is_ready(app: &App, deadline: Instant) -> Checks {
         ("hash", status.diverged.then(|| "another replica has another state hash".to_owned())),
         ("read", read),
     ]
+}
+
+/// Whether writes are refused for want of room, on a disk or in the quota.
+#[must_use]
+pub fn is_full(app: &App) -> bool {
+    let status = app.node.status();
+    status.full || status.state_full || app.node.read(Store::is_full)
 }
 
 /// Why a read has failed.

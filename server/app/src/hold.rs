@@ -329,7 +329,8 @@ impl<H: Held> Stream<H> {
 pub fn end_of(app: &App, id: SessionId) -> Option<&'static str> {
     let key = session::key(id);
     let end = app.node.read(|store| {
-        store.session(id).is_none().then(|| store.key_history(&key).next().map(|it| it.2.cause))
+        let cause = || store.key_history(&key).next().map(|it| it.2.cause).or_else(|| store.end_of_lease(id));
+        store.session(id).is_none().then(cause)
     })?;
     Some(match end {
         Some(Cause::SessionClosed) => "session_closed",

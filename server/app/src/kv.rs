@@ -1,6 +1,7 @@
 //! ② Keys and their values: read, write, delete, list, and what they once were.
 
 mod list;
+mod mark;
 
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use crate::write::Done;
 use crate::{App, Caller, Fault};
 
 pub use list::{Keys, List, Listed, Row, count, list, successor};
+pub use mark::{mark, marked};
 
 /// Read a key, as it is or was. Answers the revision that this shows.
 ///

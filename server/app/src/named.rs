@@ -43,7 +43,8 @@ impl App {
         if self.has_level(level, deadline).await? {
             return Ok(());
         }
-        Err(Fault::new(Code::NotImplemented, "not before every member of the cluster is of this version"))
+        let detail = "not before every member of the cluster is of this version, and none has --hold-level";
+        Err(Fault::new(Code::NotImplemented, detail))
     }
 
     /// Whether the log has reached a level. A no is never of the past.

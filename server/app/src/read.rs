@@ -218,7 +218,11 @@ impl Quiet {
                 Woken::Changed(revision) if revision > after => break true,
                 // It was known when the wait began; but only the first change is told, and there may be a newer one.
                 Woken::Changed(_) => {
-                    if Box::pin(touched_since(&app.node, &selection, after)).await {
+                    // The end of a lease is in no change.
+                    let has_ended = |id| app.node.read(|store| store.end_of_lease(id).is_some());
+                    if matches!(selection, Selection::Session(id) if has_ended(id))
+                        || Box::pin(touched_since(&app.node, &selection, after)).await
+                    {
                         break true;
                     }
                 }

@@ -3,6 +3,7 @@
 mod asked;
 
 use bytes::Bytes;
+use coracle_api::Code;
 use coracle_app::etcd::kv;
 use coracle_store::etcd::{Found, Keys, Step, Stepped, Transacted, Transaction};
 use coracle_store::{Key, Record, Revision};
@@ -12,8 +13,8 @@ use tonic::Status;
 use crate::call::{Answer, Call, Said};
 use crate::errors;
 use crate::wire::kv::{
-    DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    RangeStreamResponse, ResponseOp, RevisionRequest, TxnRequest, TxnResponse,
+    DeleteRangeRequest, DeleteRangeResponse, KeyValue, LeapRequest, PutRequest, PutResponse, RangeRequest,
+    RangeResponse, RangeStreamResponse, ResponseOp, RevisionRequest, TxnRequest, TxnResponse,
 };
 use crate::wire::{Bare, Header};
 
@@ -99,9 +100,19 @@ pub async fn compact(call: Call, request: RevisionRequest) -> Answer<Bare> {
 }
 
 /// Coracle's own: for who brings keys over from an etcd whose revisions clients still have.
-pub async fn leap(call: Call, request: RevisionRequest) -> Answer<Bare> {
+pub async fn leap(call: Call, request: LeapRequest) -> Answer<Bare> {
     let to = Revision(request.revision.try_into().unwrap_or_default());
-    Ok(Bare { header: call.header(kv::leap(&call.app, call.caller(), to).await.said()?) })
+    let revision = if request.dry_run {
+        kv::try_leap(&call.app, &call.caller(), to).await
+    } else {
+        kv::leap(&call.app, call.caller(), to).await
+    };
+    // As a want of room it would be asked again and again.
+    let revision = revision.map_err(|fault| match fault.code {
+        Code::TooLarge => Status::out_of_range(fault.into_reason().detail),
+        _ => errors::status(&fault),
+    });
+    Ok(Bare { header: call.header(revision?) })
 }
 
 pub fn key_value(key: &Key, record: &Record) -> KeyValue {

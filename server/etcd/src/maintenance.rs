@@ -22,9 +22,8 @@ const CORRUPT: i32 = 2;
 
 /// Of this node. They are what is so, and end by themselves.
 fn alarms(app: &App) -> Vec<(i32, &'static str)> {
-    let status = cluster::status(app);
-    let is_full = status.full || status.state_full || status.live_bytes >= status.settings.quota_bytes;
-    let alarms = [(is_full, (NOSPACE, "NOSPACE")), (status.diverged, (CORRUPT, "CORRUPT"))];
+    let alarms =
+        [(health::is_full(app), (NOSPACE, "NOSPACE")), (cluster::status(app).diverged, (CORRUPT, "CORRUPT"))];
     alarms.into_iter().filter_map(|(is_on, alarm)| is_on.then_some(alarm)).collect()
 }
 
@@ -34,7 +33,7 @@ pub async fn status(call: Call, _: Nothing) -> Answer<StatusResponse> {
     let alarms =
         alarms(&call.app).into_iter().map(|(_, name)| format!("memberID:{} alarm:{name} ", status.id));
     // Tools divide by it.
-    let size = (status.live_bytes + health::contents(&call.app).history.bytes as u64).max(1).cast_signed();
+    let size = status.live_bytes.max(1).cast_signed();
     Ok(StatusResponse {
         header: call.header_now(),
         version: VERSION.to_owned(),
@@ -93,7 +92,7 @@ pub async fn check(call: Call, _: Nothing) -> Answer<HealthResponse> {
     Ok(HealthResponse { status: if call.app.is_leaving() { 2 } else { 1 } })
 }
 
-/// `GET /health`: as `/readyz`, or as `/livez` with `serializable=true`; `exclude=NOSPACE` passes over that alarm.
+/// `GET /health`: as `/readyz`, or as `/livez` with `serializable=true`; and no alarm is on but for those of `exclude=`.
 pub async fn health(app: &App, uri: &Uri) -> Response {
     let has = |pair: &str| uri.query().is_some_and(|query| query.split('&').any(|given| given == pair));
     let checks = if has("serializable=true") {
@@ -101,9 +100,11 @@ pub async fn health(app: &App, uri: &Uri) -> Response {
     } else {
         health::is_ready(app, app.deadline()).await
     };
-    let is_excluded =
-        |name| (name == "space" && has("exclude=NOSPACE")) || (name == "hash" && has("exclude=CORRUPT"));
-    let reason = checks.into_iter().filter(|(name, _)| !is_excluded(*name)).find_map(|(_, wrong)| wrong);
+    let alarm = alarms(app).into_iter().find(|(_, name)| !has(&format!("exclude={name}")));
+    // These two are the alarms.
+    let mut others = checks.into_iter().filter(|(name, _)| !["space", "hash"].contains(name));
+    let reason =
+        alarm.map(|(_, name)| format!("ALARM {name}")).or_else(|| others.find_map(|(_, wrong)| wrong));
     let status = if reason.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     let body = json!({"health": reason.is_none().to_string(), "reason": reason.unwrap_or_default()});
     whole(status, JSON, body.to_string())

@@ -55,12 +55,13 @@ fn key_of(call: &Call, exact: Option<Vec<u8>>) -> Answer<Option<Key>> {
         None if path.len() <= BEFORE_KEY => return Ok(None),
         None => percent_decode_str(&path[BEFORE_KEY..]).collect(),
     };
-    check_key(&name)?;
+    check_key(&name, matches!(call.method, Method::PUT | Method::POST))?;
     Ok(Some(Key::new(Family::KV, &name)))
 }
 
-pub fn check_key(name: &[u8]) -> Answer<()> {
-    if name.is_empty() || name.len() > limits::KEY_BYTES {
+/// The limit is on what is written here. Clients of etcd make longer keys, which are read and deleted like all others.
+pub fn check_key(name: &[u8], is_bounded: bool) -> Answer<()> {
+    if name.is_empty() || (is_bounded && name.len() > limits::KEY_BYTES) {
         let detail = format!("1 to {} bytes actual={}", limits::KEY_BYTES, name.len());
         return Err(Problem::invalid("path", "key", detail).into());
     }

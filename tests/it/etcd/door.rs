@@ -5,16 +5,7 @@ use coracle_tests::http::Http;
 use coracle_tests::ports;
 use serde_json::json;
 
-use super::{b64, refused, v3};
-
-/// One call of gRPC: the status if the head has one, and the first message.
-async fn grpc(http: &Http, method: &str, message: &[u8]) -> (String, Vec<u8>) {
-    let framed = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat();
-    let call =
-        http.post(&format!("/etcdserverpb.{method}"), framed).header("content-type", "application/grpc");
-    let reply = call.expect(200).await;
-    (reply.header("grpc-status").to_owned(), reply.body.get(5..).unwrap_or_default().to_vec())
-}
+use super::{b64, grpc, refused, v3};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_ports_speak_grpc_under_any_name_and_json_under_their_own() {

@@ -1,7 +1,9 @@
 //! Version 3 of etcd as far as Rust alone can ask it. `tests/etcd` has its real programs, and compares answers with etcd's.
 
+mod bounds;
 mod door;
 mod faults;
+mod odd;
 mod one_state;
 
 use base64::Engine;
@@ -26,6 +28,17 @@ async fn refused(http: &Http, path: &str, body: Value, status: u16) -> String {
     assert_eq!(reply.status, status, "{reply:?}");
     assert_eq!(reply.member("error"), reply.member("message"));
     reply.member("message")
+}
+
+fn framed(message: &[u8]) -> Vec<u8> {
+    [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
+}
+
+/// One call of gRPC: the status if the head has one, and the first message.
+async fn grpc(http: &Http, method: &str, message: &[u8]) -> (String, Vec<u8>) {
+    let call = http.post(&format!("/etcdserverpb.{method}"), framed(message));
+    let reply = call.header("content-type", "application/grpc").expect(200).await;
+    (reply.header("grpc-status").to_owned(), reply.body.get(5..).unwrap_or_default().to_vec())
 }
 
 /// Answers the revision.

@@ -8,11 +8,14 @@ use coracle_etcd_file::Entry;
 use serde_json::json;
 
 use super::wire::{Answer, base64};
-use crate::exit::{Failure, code_of};
+use crate::exit::{Failure, REFUSED, code_of};
 
 /// Pages are asked for by their number of keys: the first is small, and they grow until they are about so large.
 const PAGE_BYTES: usize = 4 << 20;
 const PAGE_KEYS: std::ops::RangeInclusive<usize> = 4..=4096;
+
+/// In seconds: a shorter lease is granted for so long.
+const SHORTEST_TTL: i64 = 2;
 
 /// The client's advice is about Coracle: what it is where etcd is asked.
 const ADVICE: [(&str, &str); 6] = [
@@ -77,11 +80,25 @@ impl Gateway {
         Ok(Some(answer.granted_ttl).filter(|ttl| *ttl > 0))
     }
 
+    /// Refuse a lease that is here with another TTL: keys on it would go sooner or later than their owner counts on.
+    pub async fn check_ttl(&self, lease: i64, ttl: i64) -> Result<(), Failure> {
+        match self.ttl(lease).await? {
+            Some(here) if here.max(SHORTEST_TTL) != ttl.max(SHORTEST_TTL) => Err(Failure::Coded(
+                REFUSED,
+                format!(
+                    "a lease is here with another TTL; `coracle session rm {lease:016x}` ends it, with its keys: here={here}s source={ttl}s"
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Whether it is new; if not, it has been renewed.
     pub async fn grant(&self, lease: i64, ttl: i64) -> Result<bool, Failure> {
         match self.send("/v3/lease/grant", format!(r#"{{"ID":"{lease}","TTL":"{ttl}"}}"#)).await {
             Ok(_) => Ok(true),
             Err(Error::Problem(problem)) if message(&problem).ends_with("lease already exists") => {
+                self.check_ttl(lease, ttl).await?;
                 self.renew(lease).await.map(|()| false)
             }
             Err(error) => Err(self.failure(&error, &format!("grant lease={lease:016x} ttl={ttl}s"))),
@@ -92,8 +109,10 @@ impl Gateway {
         self.tell("/v3/lease/keepalive", format!(r#"{{"ID":"{lease}"}}"#)).await.map(drop)
     }
 
-    pub async fn leap(&self, revision: i64) -> Result<(), Failure> {
-        self.tell("/v3/coracle/leap", format!(r#"{{"revision":"{revision}"}}"#)).await.map(drop)
+    pub async fn leap(&self, revision: i64, dry_run: bool) -> Result<(), Failure> {
+        let asked = json!({"revision": revision.to_string(), "dry_run": dry_run}).to_string();
+        let call = "raise the revision above that of the source";
+        self.send("/v3/coracle/leap", asked).await.map(drop).map_err(|error| self.failure(&error, call))
     }
 
     pub async fn ask(&self, path: &str, json: String) -> Result<Answer, Failure> {

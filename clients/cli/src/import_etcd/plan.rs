@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 
 use coracle_etcd_file::{Contents, Entry};
+use futures::{StreamExt, TryStreamExt, stream};
 
 use super::gateway::Gateway;
 use crate::exit::Failure;
 
 /// What a node takes in one request, as etcd does unless it is told otherwise.
 pub const REQUEST_BYTES: usize = 1536 * 1024;
+
+/// Leases asked for at once.
+const AT_ONCE: usize = 16;
 
 #[derive(Default)]
 pub struct Plan {
@@ -62,6 +66,9 @@ impl Plan {
         let leased =
             source.leases.iter().map(|lease| (lease.id, Leased { ttl: lease.ttl, puts: Vec::new() }));
         let mut plan = Self { leased: leased.collect(), ..Self::default() };
+        let in_both = here.leases().await?.into_iter().filter_map(|id| Some((id, plan.leased.get(&id)?.ttl)));
+        let checks = stream::iter(in_both).map(Ok);
+        checks.try_for_each_concurrent(AT_ONCE, |(id, ttl)| here.check_ttl(id, ttl)).await?;
         let mut puts: Vec<Put> = source.keys.into_iter().map(|entry| Put { entry, here: None }).collect();
         let mut pages = here.pages(prefix);
         while let Some(page) = pages.next().await? {

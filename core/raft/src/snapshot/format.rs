@@ -21,7 +21,7 @@ pub(super) const FOOTER: u32 = 2;
 /// A chunk is closed when it has grown to this, if not before.
 pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
 /// No chunk is longer, so that no length read from a file can ask for more memory.
-pub(super) const CHUNK_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(super) const CHUNK_BYTES_MAX: usize = CHUNK_BYTES + coracle_store::limits::ROW_BYTES;
 pub(super) const POSITION_BYTES_MAX: usize = 1024 * 1024;
 pub(super) const HEADER: usize = 16;
 pub(super) const CHUNK_HEAD: usize = 16;

@@ -12,7 +12,7 @@ use crate::flaw::Flaw;
 use crate::ids::{Key, Millis, Revision, SessionId};
 use crate::limits::TTL_MS;
 use crate::mvcc::{self, Keys};
-use crate::record::{ContentType, Event, Record};
+use crate::record::{Cause, ContentType, Event, Record};
 use crate::reply::Refusal;
 use crate::session::{self, Session};
 use crate::txn::Txn;
@@ -49,8 +49,8 @@ pub(super) fn grant(txn: &mut Txn<'_>, who: &Principal, id: SessionId, ttl: Mill
 #[derive(Default)]
 pub(crate) struct Leases {
     unsaved: BTreeSet<Key>,
-    /// Which one began, or else ended; the last of `count`.
-    recent: VecDeque<(SessionId, bool)>,
+    /// Which one was written, or else why it ended; the last of `count`.
+    recent: VecDeque<(SessionId, Option<Cause>)>,
     count: u64,
 }
 
@@ -64,7 +64,8 @@ impl Leases {
         if self.recent.len() == RECENT {
             self.recent.pop_front();
         }
-        self.recent.extend(session::id_of(&event.key).map(|id| (id, event.record.is_some())));
+        self.recent
+            .extend(session::id_of(&event.key).map(|id| (id, event.record.is_none().then_some(event.cause))));
         self.count += 1;
         true
     }
@@ -81,6 +82,10 @@ impl Leases {
     pub fn after(&self, seen: u64) -> (u64, Option<impl Iterator<Item = (SessionId, bool)>>) {
         let new = self.count.checked_sub(seen).and_then(|new| usize::try_from(new).ok());
         let old = new.and_then(|new| self.recent.len().checked_sub(new));
-        (self.count, old.map(|old| self.recent.range(old..).copied()))
+        (self.count, old.map(|old| self.recent.range(old..).map(|(id, end)| (*id, end.is_none()))))
+    }
+
+    pub fn end_of(&self, id: SessionId) -> Option<Cause> {
+        self.recent.iter().rfind(|(other, _)| *other == id)?.1
     }
 }

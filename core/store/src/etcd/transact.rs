@@ -1,7 +1,5 @@
 //! A transaction in two passes: all that is decided is decided by the state before it, and then the steps are taken.
 
-use std::sync::Arc;
-
 use super::query::view_at;
 use super::{ANSWER_BYTES, Compare, Found, Keys, Put, Query, Step, Stepped, Target, Transacted, Transaction};
 use crate::ids::{Family, Key};
@@ -30,13 +28,9 @@ enum Chosen<'a> {
 }
 
 pub(super) fn write(txn: &mut Txn<'_>, transaction: &Transaction) -> Result<Transacted, Refusal> {
-    let mut room = Room(ANSWER_BYTES);
+    let mut room = Room::new(ANSWER_BYTES);
     let way = choose(txn.state, transaction, &mut room)?;
     take(txn, way, &mut room)
-}
-
-pub(super) fn read(state: &State, transaction: &Transaction) -> Result<Transacted, Refusal> {
-    look(View::of(state), choose(state, transaction, &mut Room(usize::MAX))?)
 }
 
 fn choose<'a>(state: &State, transaction: &'a Transaction, room: &mut Room) -> Result<Way<'a>, Refusal> {
@@ -74,35 +68,25 @@ fn check(key: &Key) -> Result<(), Refusal> {
     if key.family() == Family::KV && !key.name().is_empty() { Ok(()) } else { Err(Refusal::Malformed) }
 }
 
-fn holds(view: View<'_>, Compare { keys, is, than }: &Compare) -> bool {
-    let of = |record: Option<&Arc<Record>>| {
+fn holds(view: View<'_>, compare: &Compare) -> bool {
+    let mut records = compare.keys.of(view).map(|(_, record)| &**record);
+    compare.holds_of(records.next()) && records.all(|record| compare.holds_of(Some(record)))
+}
+
+impl Compare {
+    /// Whether it holds of one of its keys; `None` if there is not one.
+    #[must_use]
+    pub fn holds_of(&self, record: Option<&Record>) -> bool {
+        let is = self.is;
         let number = |of: fn(&Record) -> u64| record.map_or(0, |record| of(record).cast_signed());
-        match than {
+        match &self.than {
             Target::Version(than) => is.holds(&number(|record| record.version), than),
             Target::Created(than) => is.holds(&number(|record| record.create_revision.0), than),
             Target::Modified(than) => is.holds(&number(|record| record.mod_revision.0), than),
             Target::Lease(than) => is.holds(&number(|record| record.session.map_or(0, |id| id.0)), than),
             Target::Value(than) => record.is_some_and(|record| is.holds(&record.value, than)),
         }
-    };
-    let mut records = keys.of(view).map(|(_, record)| record);
-    of(records.next()) && records.all(|record| of(Some(record)))
-}
-
-fn look(view: View<'_>, way: Way<'_>) -> Result<Transacted, Refusal> {
-    let step = |chosen| {
-        let stepped = match chosen {
-            Chosen::Range(query) => Stepped::Range(query.find(view)),
-            Chosen::Found(found) => Stepped::Range(found),
-            Chosen::Nested(way) => Stepped::Nested(look(view, way)?),
-            Chosen::Put(_) | Chosen::Delete(..) => return Err(Refusal::Malformed),
-        };
-        Ok((view.revision(), stepped))
-    };
-    Ok(Transacted {
-        succeeded: way.succeeded,
-        steps: way.steps.into_iter().map(step).collect::<Result<_, _>>()?,
-    })
+    }
 }
 
 fn take(txn: &mut Txn<'_>, way: Way<'_>, room: &mut Room) -> Result<Transacted, Refusal> {
@@ -156,13 +140,21 @@ fn delete(txn: &mut Txn<'_>, keys: &Keys, answers: bool, room: &mut Room) -> Res
 }
 
 /// Bytes that the answer may still have.
-struct Room(usize);
+pub struct Room {
+    left: usize,
+    most: usize,
+}
 
 impl Room {
+    #[must_use]
+    pub fn new(most: usize) -> Self {
+        Self { left: most, most }
+    }
+
     fn take(&mut self, key: &Key, record: &Record) -> Result<(), Refusal> {
-        let named = if let ContentType::Other(name) = &record.content_type { name.len() } else { 0 };
-        let left = self.0.checked_sub(key.as_bytes().len() + record.value.len() + named + ITEM_BYTES);
-        self.0 = left.ok_or(Refusal::LongAnswer(ANSWER_BYTES as u64))?;
+        let named = record.content_type.name_bytes();
+        let left = self.left.checked_sub(key.as_bytes().len() + record.value.len() + named + ITEM_BYTES);
+        self.left = left.ok_or(Refusal::LongAnswer(self.most as u64))?;
         Ok(())
     }
 
@@ -170,7 +162,9 @@ impl Room {
         self.take(key, record).map(|()| (key.clone(), record.clone()))
     }
 
-    fn found(&mut self, found: Found) -> Result<Found, Refusal> {
+    /// # Errors
+    /// [`Refusal::LongAnswer`].
+    pub fn found(&mut self, found: Found) -> Result<Found, Refusal> {
         found.items.iter().try_for_each(|(key, record)| self.take(key, record))?;
         Ok(found)
     }

@@ -1,10 +1,12 @@
 //! etcd's rules beside a model that copies all keys for each revision, through checkpoints that fail and restarts.
 
+mod bounds;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_store::command::{Comparison, Expiry, UpdateSession};
 use coracle_store::etcd::{
-    ANSWER_BYTES, Ask, Compare, FARTHEST, Keys, Put, Query, Sort, Step, Stepped, Target, Transaction,
+    ANSWER_BYTES, Ask, Compare, Keys, Put, Query, Sort, Step, Stepped, Target, Transaction, farthest,
 };
 use coracle_store::limits::CHANGE_BYTES;
 use coracle_store::program::NoProgram;
@@ -366,7 +368,7 @@ fn a_leap_only_raises_the_revision_and_ends_the_history() {
     node.restart();
     node.step(put("a", b"2", None));
     assert_eq!([2, 1_000, 999].map(|to| node.ask(Ask::Leap(Revision(to))).revision.0), [3, 1_000, 1_000]);
-    assert!(node.ask(Ask::Leap(FARTHEST.next())).result.is_err());
+    assert!(node.ask(Ask::Leap(farthest(Timestamp(node.now)).next())).result.is_err());
     assert_eq!(node.step(put("b", b"1", None)).revision, Revision(1_001));
     node.restart();
     assert_eq!(node.store.etcd_view(Some(Revision(3))).err(), Some(Refusal::Compacted(Revision(1_000))));

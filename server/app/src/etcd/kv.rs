@@ -1,13 +1,17 @@
 //! ② Keys as etcd reads and writes them, and how far back.
 
+mod reading;
+
 use std::sync::Arc;
 
-use coracle_store::etcd::{Ask, Found, Gathering, Keys, Query, Step, Transacted, Transaction};
+use coracle_api::Code;
+use coracle_store::etcd::{Ask, Found, Gathering, Keys, Query, Step, Transacted, Transaction, farthest};
 use coracle_store::{Family, Key, Outcome, Record, Revision, Selection, Store};
+use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{ask, settle};
-use crate::refusal::refused;
+use super::{ask, ready, revision, settle};
+use crate::refusal::{refused, too_large};
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
@@ -30,15 +34,23 @@ pub async fn range(
 
 /// The same by what this node has.
 pub(super) async fn find(app: &App, query: &Query) -> Result<(Found, Revision), Fault> {
+    let mut deadline = None;
     loop {
         let mut gathering = Gathering::new(query);
         match scan(app, &query.keys, query.at, |key, record| gathering.take(key, record)).await {
             Ok(newest) => return Ok((gathering.finish(), newest)),
             // What was the present at the first slice is compacted: whoever names no revision is owed an answer.
-            Err(_) if query.at.is_none() => {}
+            Err(_) if query.at.is_none() => in_time(*deadline.get_or_insert_with(|| app.deadline()))?,
             Err(fault) => return Err(fault),
         }
     }
+}
+
+fn in_time(deadline: Instant) -> Result<(), Fault> {
+    if Instant::now() < deadline {
+        return Ok(());
+    }
+    Err(Fault::new(Code::CommitTimeout, "the keys could not be read in time"))
 }
 
 /// Go through keys as they are or were, all of one revision. Answers the newest one at the beginning.
@@ -81,8 +93,7 @@ pub async fn transact(
 ) -> Result<(Transacted, Revision), Fault> {
     if !transaction.has(&|step| !matches!(step, Step::Range(_))) {
         settle(app, &caller, &Selection::Prefix(vec![Family::KV.0]), is_local).await?;
-        let (read, revision) = app.node.read(|store| (store.etcd_read(&transaction), store.revision()));
-        return Ok((read.map_err(|refusal| refused(&refusal, revision))?, revision));
+        return Box::pin(reading::read(app, &transaction, caller.deadline)).await;
     }
     match ask(app, caller, Ask::Transact(transaction)).await? {
         Done { outcome: Outcome::Etcd(done), revision, .. } => Ok((done, revision)),
@@ -114,6 +125,16 @@ pub fn floor(app: &App) -> Revision {
 /// It is too far, and what can go wrong with any change.
 pub async fn leap(app: &App, caller: Caller, to: Revision) -> Result<Revision, Fault> {
     Ok(ask(app, caller, Ask::Leap(to)).await?.revision)
+}
+
+/// Whether [`leap`] would go so far now. Answers the revision as it is.
+///
+/// # Errors
+/// It is too far, or not all members can leap.
+pub async fn try_leap(app: &App, caller: &Caller, to: Revision) -> Result<Revision, Fault> {
+    ready(app, caller).await?;
+    let most = farthest(app.node.figures().now);
+    if to > most { Err(too_large("revision", most.0, Some(to.0))) } else { Ok(revision(app)) }
 }
 
 /// The keys at a revision as one number, the same on all nodes.

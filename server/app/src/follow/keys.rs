@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use coracle_store::etcd::is_lease;
 use coracle_store::{
-    Change, Flaw, HistoryError, Key, Order, Page, Range, Record, Revision, Selection, Store, View,
+    Change, Flaw, HistoryError, Key, Order, Page, Range, Record, Revision, Selection, Store, View, session,
 };
 
 use super::{Frame, Next, Source, Stage, Stream};
@@ -80,6 +81,8 @@ pub struct Keys {
     scope: Scope,
     gap: Option<(Revision, Revision)>,
     at: At,
+    /// The row of a lease that is followed, as its reader knows it. No change tells of that: it is shown anew.
+    lease: Option<Arc<Record>>,
 }
 
 #[derive(Debug, Clone)]
@@ -161,13 +164,16 @@ impl Keys {
             (Some(_), _) => (oldest, Some((asked, oldest))),
         };
         let gap = gap.filter(|_| !Flaw::SilentGap.is_on());
-        let shows = gap.is_some() || (begin.after.is_none() && begin.snapshot);
+        let lease = lease(store, &scope.selection).cloned();
+        // Who comes back may have missed that.
+        let has_ended = matches!(scope.selection, Selection::Session(id) if store.end_of_lease(id).is_some());
+        let shows = gap.is_some() || if begin.after.is_none() { begin.snapshot } else { has_ended };
         let at = match &scope.snapshot {
             Snapshot::Records if shows => At::Records(now, None),
             Snapshot::Objects(_) if shows => At::Objects(now, None),
             _ => At::Changes(after),
         };
-        Ok(Self { scope, gap, at })
+        Ok(Self { scope, gap, at, lease })
     }
 
     /// The next part of the snapshot, and where to go on.
@@ -201,12 +207,17 @@ impl Source for Keys {
             return Next::Frame(Frame::Gap { from: from.0, to: to.0 });
         }
         if let At::Changes(after) = self.at {
-            let Ok(look) = app.node.read(|store| changes(store, &self.scope.selection, after)) else {
-                return Next::Lost(after.0);
-            };
+            let selection = &self.scope.selection;
+            let (look, lease) =
+                app.node.read(|store| (changes(store, selection, after), lease(store, selection).cloned()));
+            let Ok(look) = look else { return Next::Lost(after.0) };
             self.at = At::Changes(look.upto);
             return match look {
                 Look { changes, .. } if !changes.is_empty() => Next::Frame(Frame::Changes(changes)),
+                Look { end: Some(newest), .. } if lease != self.lease => {
+                    (self.at, self.lease) = (At::Objects(newest, None), lease);
+                    Next::More
+                }
                 Look { end: Some(newest), .. } => Next::End(newest),
                 Look { .. } => Next::More,
             };
@@ -236,6 +247,12 @@ impl Source for Keys {
             At::Records(..) | At::Objects(..) => 0,
         }
     }
+}
+
+/// The row of the selected session, if that is a lease.
+fn lease<'a>(store: &'a Store, selection: &Selection) -> Option<&'a Arc<Record>> {
+    let Selection::Session(id) = selection else { return None };
+    store.get(&session::key(*id)).filter(|row| is_lease(row))
 }
 
 /// What one look at the history has found.

@@ -217,7 +217,10 @@ impl List<'_> {
         let is_folder = self.folder(last).is_some_and(|folder| folder.len() == last.len());
         match self.order {
             Order::Descending => *end = Some(last.to_vec()),
-            Order::Ascending if is_folder => *start = successor(last).unwrap_or_else(|| vec![0xff; 513]),
+            Order::Ascending if is_folder => match successor(last) {
+                Some(next) => *start = next,
+                None => *end = Some(Vec::new()),
+            },
             Order::Ascending => *start = [last, b"\0"].concat(),
         }
     }

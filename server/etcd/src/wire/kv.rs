@@ -95,4 +95,8 @@ messages! {
     RevisionRequest {
         1 revision: i64 = [int64];
     }
+    LeapRequest {
+        1 revision: i64 = [int64];
+        2 dry_run: bool = [bool];
+    }
 }

@@ -2,7 +2,7 @@
 
 use coracle_api::{Instant, Span};
 use coracle_app::Done;
-use coracle_app::kv::{History, Listed, Row};
+use coracle_app::kv::{History, Listed, Row, mark};
 use coracle_store::reply::{DeleteOutcome, PutOutcome};
 use coracle_store::{Key, Record, Revision};
 use http::StatusCode;
@@ -88,7 +88,7 @@ pub fn listed(listing: &Listing, listed: &Listed, keys_only: bool) -> Response {
         }
         last = Some(row);
     }
-    let cursor = listing.next(revision, last.filter(|_| more).map(|row| row.name().to_vec()));
+    let cursor = listing.next(revision, last.filter(|_| more).map(|row| mark(row.name())));
     let mut out = Vec::with_capacity(items.len() + folders.len() + 128);
     out.extend_from_slice(b"{\"items\":[");
     out.append(&mut items);

@@ -72,11 +72,15 @@ async fn list(mut call: Call) -> Answer {
         let (count, revision) = counted.map_err(|error| listing.gone(error))?;
         return Ok(body::counted(count, revision));
     }
+    let after = listing.after().map(|mark| app::marked(&call.edge, mark, listing.pinned()));
+    let after = after.transpose().map_err(|error| listing.gone(error))?;
+    let after = after.map(|name| name.ok_or_else(|| bad_query("cursor", "not a cursor of this list")));
+    let after = after.transpose()?;
     let list = List {
         keys: &keys,
         order,
         delimiter: delimiter.as_deref(),
-        after: listing.after(),
+        after: after.as_deref(),
         limit: listing.limit,
         at: listing.pinned(),
     };

@@ -16,6 +16,9 @@ const KEY: Param = Param::new("key", Kind::Text(1, 512))
     .in_path();
 const EXACT: Param =
     Param::new("key", Kind::Text(1, 512)).says("Of one key: the exact form for keys a path cannot carry.");
+/// The same of a key that is not written: a client of etcd may have made a longer one.
+const ANY_KEY: Param = Param { kind: Kind::Text(1, usize::MAX), ..KEY };
+const ANY_EXACT: Param = Param { kind: ANY_KEY.kind, ..EXACT };
 const RETURN: Param = Param::word("return", &["previous", "none"]).says("Answer with what was there before.");
 const PREFIX: Param = Param::text("prefix").says("Keys that begin with this.").example("app/");
 const RANGE: &[Param] = &[
@@ -57,17 +60,17 @@ fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/kv/{*key}", keys::serve).says("Read a key.")
             .more("Answers the value as it was stored; `format=json` an entry around it.")
-            .takes(&[KEY, REVISION, IF_MATCH, IF_NONE_MATCH, HISTORY]).formats(&["raw"]).waits().takes(&[HISTORY_LIMIT, CURSOR.with("history=true")]).watches::<Entry>()
+            .takes(&[ANY_KEY, REVISION, IF_MATCH, IF_NONE_MATCH, HISTORY]).formats(&["raw"]).waits().takes(&[HISTORY_LIMIT, CURSOR.with("history=true")]).watches::<Entry>()
             .answers_with(200, Content::Value).answers::<One>(200).problems(&[KeyNotFound, Compacted, RevisionMismatch]),
         head("/v1/kv/{*key}", keys::serve).says("The headers of a key.")
-            .takes(&[KEY, REVISION, IF_MATCH, IF_NONE_MATCH]).formats(&["raw"]).waits()
+            .takes(&[ANY_KEY, REVISION, IF_MATCH, IF_NONE_MATCH]).formats(&["raw"]).waits()
             .answers_with(200, Content::None).problems(&[KeyNotFound, Compacted, RevisionMismatch]),
         put("/v1/kv/{*key}", keys::serve).says("Write a key.")
             .more("The body is the value, its content type is kept. With `hold=true` the key lives with the connection.")
             .takes(&[KEY, IF_MATCH, IF_ABSENT, RETURN, KEEP_SESSION]).trio().changes().value()
             .answers::<Put>(200).answers::<Put>(201).streams::<HoldFrame>("hold=true").problems(&[RevisionMismatch]),
         delete("/v1/kv/{*key}", keys::serve).says("Delete a key.")
-            .takes(&[KEY, IF_MATCH, IF_ABSENT, RETURN]).changes()
+            .takes(&[ANY_KEY, IF_MATCH, IF_ABSENT, RETURN]).changes()
             .answers::<Deleted>(200).problems(&[RevisionMismatch]),
         post("/v1/kv/{*key}", keys::serve).named("kv.append").says("Write a value under a new key of a folder, in order.")
             .more("The path ends with a slash and the server appends twenty digits.")
@@ -81,7 +84,7 @@ fn rows() -> Vec<Endpoint> {
             .takes(&[EXACT.required(), IF_MATCH, IF_ABSENT, RETURN, KEEP_SESSION]).trio().changes().value()
             .answers::<Put>(200).answers::<Put>(201).streams::<HoldFrame>("hold=true").problems(&[RevisionMismatch, MethodNotAllowed]),
         delete("/v1/kv", keys::serve).named("kv.delete_range").says("Delete a range of keys, or one that a path cannot carry.")
-            .takes(&[PREFIX]).takes(RANGE).takes(&[ALL, EXACT, IF_MATCH.with("key=a"), IF_ABSENT.with("key=a"), RETURN.with("key=a")]).needs("prefix=app/").changes()
+            .takes(&[PREFIX]).takes(RANGE).takes(&[ALL, ANY_EXACT, IF_MATCH.with("key=a"), IF_ABSENT.with("key=a"), RETURN.with("key=a")]).needs("prefix=app/").changes()
             .answers::<Deleted>(200).problems(&[RevisionMismatch]),
         post("/v1/kv", keys::serve).named("kv.append_exact").says("Append to a folder that a path cannot carry.")
             .takes(&[EXACT.required().example("jobs/")]).trio().changes().value()
@@ -111,7 +114,7 @@ const LISTING: &[Param] = &[
         .says("Keys that share all up to the next delimiter are one folder in `prefixes`.")
         .example("/"),
     Param::word("order", &["asc", "desc"]).says("By key."),
-    EXACT,
+    ANY_EXACT,
     HISTORY.with("key=a"),
     IF_MATCH.with("key=a"),
     IF_NONE_MATCH.with("key=a"),

@@ -8,10 +8,9 @@ use coracle_recipes::lock::Mode;
 use coracle_store::{Cause, Millis, Session, SessionId};
 
 /// # Panics
-/// Never for ids that came from the store or from a parsed request: both are 63 bits and not zero.
+/// Never: 0, which is no session, is shown as 1.
 pub fn session(id: SessionId) -> api::SessionId {
-    api::SessionId::new(id.0 & (u64::MAX >> 1))
-        .unwrap_or_else(|| api::SessionId::new(1).expect("one is an id"))
+    api::SessionId::new(id.0.max(1)).expect("only zero is no id")
 }
 
 pub fn optional(text: &str) -> Option<String> {

@@ -17,7 +17,11 @@ use crate::say::problem::{Answer, bad_body, too_large};
 use crate::{queues, topics};
 
 fn key_of(key: &api::Key) -> Answer<Key> {
-    check_key(key.as_bytes()).map_err(|_| {
+    checked(key, false)
+}
+
+fn checked(key: &api::Key, is_bounded: bool) -> Answer<Key> {
+    check_key(key.as_bytes(), is_bounded).map_err(|_| {
         let actual = key.as_bytes().len();
         bad_body(format!("a key has 1 to {} bytes actual={actual}", limits::KEY_BYTES))
     })?;
@@ -92,7 +96,7 @@ fn operation(app: &App, operation: api::Operation) -> Answer<Operation> {
                 (Some(_), true) => return Err(bad_body("session and keep_session exclude each other")),
             };
             Operation::Put(Put {
-                key: key_of(&key)?,
+                key: checked(&key, true)?,
                 content_type,
                 value,
                 attach,
@@ -106,7 +110,7 @@ fn operation(app: &App, operation: api::Operation) -> Answer<Operation> {
             return_previous: false,
         }),
         api::Operation::DeletePrefix { prefix } => {
-            let prefix = key_of(&prefix)?;
+            let prefix = checked(&prefix, true)?;
             let end = successor(prefix.name()).map(|end| Key::new(Family::KV, &end));
             Operation::DeleteRange(DeleteRange { start: prefix, end })
         }

@@ -43,7 +43,7 @@ fn wrong_values(schema: &Value) -> Vec<String> {
         "[]",
         "../..",
         "locks/",
-        "8000000000000001",
+        "80000000000000001",
         "\0",
         "a\nb\u{1b}[31m",
         &"k".repeat(5000),

@@ -5,6 +5,7 @@ mod client;
 mod connections;
 mod conversations;
 mod document;
+mod etcd_reads;
 mod follow;
 mod former;
 mod framing;

@@ -1,0 +1,74 @@
+//! Where ids, revisions, keys, changes and the quota end.
+
+use coracle_store::command::{self, Precondition};
+use coracle_store::limits::ROW_BYTES;
+use coracle_store::{Attach, ContentType, Epoch};
+
+use super::*;
+
+#[test]
+fn sessions_end_behind_the_last_id_also_in_the_past() {
+    let mut node = Node::new();
+    node.ask(Ask::Grant(SessionId(u64::MAX), Millis(2_000)));
+    node.step(put("a", b"1", None));
+    for view in [node.store.view(), node.store.view_at(Revision(1)).unwrap()] {
+        assert_eq!([u64::MAX - 1, u64::MAX].map(|id| view.sessions(Some(SessionId(id))).count()), [1, 0]);
+    }
+}
+
+#[test]
+fn a_leap_reaches_a_cluster_that_was_restored_and_none_that_will_be() {
+    let (mut node, epoch) = (Node::new(), Epoch(1_800_000_000));
+    node.now = epoch.0 * 1000;
+    assert!(node.ask(Ask::Leap(Revision(epoch.start().0 + 5))).result.is_ok());
+    assert!(node.ask(Ask::Leap(Epoch(epoch.0 + 10).start())).result.is_err());
+}
+
+#[test]
+fn a_long_key_is_named_only_from_level_five_on() {
+    let get = || Action::One(Operation::Get(kv(&"k".repeat(513))));
+    let mut former = Node { store: Store::new(Box::new(NoProgram), Level::FOUR), ..Node::new() };
+    assert_eq!(former.act(get()).result, Err(Refusal::OutOfBounds("key".into(), 512, 513)));
+    assert!(Node::new().act(get()).result.is_ok());
+}
+
+/// Each key is written anew with what it has: a row has that twice. Answers whether the change is kept.
+fn is_kept_in_a_row(count: usize, value: &[u8], content_type: &ContentType) -> bool {
+    let (mut node, mut then) = (Node::new(), Vec::new());
+    for key in (0..count).map(|number| kv(&format!("{number:06}"))) {
+        node.act(Action::One(Operation::Put(command::Put {
+            key: key.clone(),
+            value: value.into(),
+            content_type: content_type.clone(),
+            attach: Attach::None,
+            precondition: Precondition::None,
+            return_previous: false,
+        })));
+        then.push(Step::Put(Put {
+            key,
+            value: None,
+            lease: None,
+            keeps_lease: false,
+            answers_previous: false,
+        }));
+    }
+    node.store.take_delta();
+    let reply = node.ask(Ask::Transact(Transaction { then, ..Transaction::default() }));
+    assert!(reply.result.is_ok());
+    for row in rows_of(&node.store.take_delta()) {
+        let bytes = row.key.len() + row.value.map_or(0, |value| value.len());
+        assert!(bytes < ROW_BYTES, "{bytes} bytes of {count} keys");
+    }
+    node.store.compact_revision() < reply.revision
+}
+
+/// With a longer row no snapshot could be made, for a member or for a backup.
+#[test]
+fn the_largest_change_that_is_kept_fits_a_row_of_a_snapshot() {
+    // With its key and what the history counts beside them it is 1 MiB.
+    let (value, most) = (vec![0xff; (1 << 20) - 7 - 128], CHANGE_BYTES >> 20);
+    assert!(is_kept_in_a_row(most, &value, &ContentType::Binary));
+    assert!(!is_kept_in_a_row(most + 1, &value, &ContentType::Binary));
+    // The history does not count these names.
+    assert!(!is_kept_in_a_row(120_000, b"", &ContentType::Other(Box::new("t".repeat(255).into()))));
+}

@@ -1,0 +1,106 @@
+//! Long reads of etcd, without a door, so that something can be done between any two slices.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use coracle_api::Code;
+use coracle_app::etcd::kv;
+use coracle_app::{App, Caller, Fault};
+use coracle_server::Config;
+use coracle_store::command::Comparison;
+use coracle_store::etcd::{Compare, Keys, Put, Query, Step, Stepped, Target, Transaction};
+use coracle_store::{Family, Key, Principal, Revision};
+use futures::FutureExt;
+use tokio::time::Instant;
+
+use crate::client::PATIENCE;
+use crate::server::{Running, start};
+
+const KEYS: u64 = 4_500;
+
+fn caller(patience: Duration) -> Caller {
+    Caller::new(Principal("test".into()), Instant::now(), Instant::now() + patience)
+}
+
+fn all() -> Keys {
+    Keys::Range(Key::new(Family::KV, b"\0"), None)
+}
+
+fn counts(times: usize) -> Transaction {
+    let then = vec![Step::Range(Query { limit: Some(0), ..Query::of(all()) }); times];
+    Transaction { then, ..Transaction::default() }
+}
+
+async fn put(app: &App, names: impl Iterator<Item = u64>, value: &[u8]) -> Revision {
+    let put = |name: u64| {
+        let (key, value) = (Key::new(Family::KV, &name.to_be_bytes()), Some(value.into()));
+        Step::Put(Put { key, value, lease: None, keeps_lease: false, answers_previous: false })
+    };
+    let transaction = Transaction { then: names.map(put).collect(), ..Transaction::default() };
+    let revision = kv::transact(app, caller(PATIENCE), transaction, false).await.unwrap().1;
+    app.catch_up(revision).await.unwrap();
+    revision
+}
+
+async fn filled() -> (Running, App) {
+    let running = start(|_| {}).await;
+    let app = App::new(running.server.node().clone(), Config::default());
+    put(&app, 0..KEYS, b"old").await;
+    (running, app)
+}
+
+/// Read, with one more key behind each slice, and perhaps no history. Answers how many came.
+async fn disturbed<T>(app: &App, compacts: bool, read: impl Future<Output = T>) -> (T, u64) {
+    let (mut read, end) = (pin!(read), Instant::now() + PATIENCE);
+    let mut more = 0;
+    loop {
+        if let Some(answer) = read.as_mut().now_or_never() {
+            return (answer, more);
+        }
+        assert!(Instant::now() < end, "it does not end");
+        let revision = put(app, [KEYS + more].into_iter(), b"new").await;
+        if compacts {
+            kv::compact(app, caller(PATIENCE), revision).await.unwrap();
+        }
+        more += 1;
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_without_writes_lets_others_go_on_and_shows_one_revision() {
+    let (_running, app) = filled().await;
+    let are_old = Compare { keys: all(), is: Comparison::Equal, than: Target::Value(b"old"[..].into()) };
+    let transaction = Transaction { compares: vec![are_old; 2], ..counts(3) };
+    let before = app.revision();
+    let (read, more) = disturbed(&app, false, kv::transact(&app, caller(PATIENCE), transaction, true)).await;
+    let (done, revision) = read.unwrap();
+    assert!(more >= 10, "five times three slices: {more}");
+    assert_eq!((done.succeeded, done.steps.len(), revision), (true, 3, before));
+    for step in done.steps {
+        assert!(matches!(step, (at, Stepped::Range(found)) if at == before && found.count == KEYS));
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_without_writes_has_its_time_and_its_room() {
+    let (_running, app) = filled().await;
+    let code = |read: Result<_, Fault>| read.err().map(|fault| fault.code);
+    let late = kv::transact(&app, caller(Duration::ZERO), counts(2), true).await;
+    assert_eq!(code(late), Some(Code::CommitTimeout));
+    put(&app, 0..1, &vec![0; 1 << 20]).await;
+    let ranges = |times| Transaction { then: vec![Step::Range(Query::of(all())); times], ..counts(0) };
+    assert_eq!(code(kv::transact(&app, caller(PATIENCE), ranges(2), true).await), None);
+    assert_eq!(code(kv::transact(&app, caller(PATIENCE), ranges(128), true).await), Some(Code::TooLarge));
+}
+
+#[tokio::test]
+async fn a_read_that_compaction_always_overtakes_ends() {
+    let (running, app) = filled().await;
+    let (mut config, soon) = (Config::default(), Duration::from_millis(200));
+    config.request_timeout = soon.into();
+    let (hurried, query) = (App::new(running.server.node().clone(), config), Query::of(all()));
+    let (range, _) = disturbed(&app, true, kv::range(&hurried, &caller(PATIENCE), &query, true)).await;
+    assert_eq!(range.unwrap_err().code, Code::CommitTimeout);
+    let (read, _) = disturbed(&app, true, kv::transact(&app, caller(soon), counts(1), true)).await;
+    assert_eq!(read.unwrap_err().code, Code::CommitTimeout);
+}
