@@ -172,9 +172,8 @@ impl Request {
             Turn::Waiting(place) => {
                 let session = claim.standing(place).session;
                 let now = app.node.read(|store| claim.poll(store, session, None));
-                // If this claim is over, the place is that of another one of the session.
-                if !matches!(now, Turn::Gone) && claim.fits(&now) && !self.join(app, claim, session).await? {
-                    return Ok(None);
+                if !matches!(now, Turn::Gone) && claim.fits(&now) {
+                    self.join(app, claim, session).await?;
                 }
             }
             Turn::Granted(_) | Turn::Gone => {}

@@ -217,7 +217,10 @@ impl<C: Claim> Waiting<C> {
         }
         let revision = self.app.revision();
         let place = match self.turn() {
-            Turn::Waiting(_) if is_foreign(self) => return Err(self.ended()),
+            Turn::Waiting(_) if is_foreign(self) => {
+                self.request.withdrawal.settle();
+                return Err(super::ended().at_revision(revision));
+            }
             Turn::Waiting(place) => place,
             // It came in the last moment.
             Turn::Granted(grant) => return self.granted(grant).await,
