@@ -261,8 +261,9 @@ impl Inner {
     }
 
     fn remaining(&self, sessions: &[SessionId]) -> Vec<Option<Millis>> {
+        let applied = self.shared.read();
         let (deadlines, now) = (self.deadlines(), Instant::now());
-        let left = |id: &SessionId| deadlines.as_ref().and_then(|table| table.remaining(*id, now));
+        let left = |id: &SessionId| deadlines.as_ref()?.remaining(applied.store.session(*id)?, now);
         sessions
             .iter()
             .map(|id| left(id).map(|left| Millis(u64::try_from(left.as_millis()).unwrap_or(0))))

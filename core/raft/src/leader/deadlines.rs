@@ -125,10 +125,12 @@ impl Deadlines {
         }
     }
 
-    /// Time left, zero if overdue.
+    /// Time left, zero if overdue. All of it if the table is still to learn of a renewal, or that its id was granted again.
     #[must_use]
-    pub fn remaining(&self, id: SessionId, now: Instant) -> Option<Duration> {
-        self.sessions.get(&id).map(|known| known.at.saturating_duration_since(now))
+    pub fn remaining(&self, session: &Session, now: Instant) -> Option<Duration> {
+        let (known, ttl) = (self.sessions.get(&session.id)?, Duration::from_millis(session.ttl.0));
+        let is_behind = known.ttl != ttl || known.generation < session.generation;
+        Some(if is_behind { ttl } else { known.at.saturating_duration_since(now) })
     }
 
     /// What is to be told of up to `limit` sessions. Those whose time has run out are marked as expiring.
@@ -222,6 +224,16 @@ mod tests {
         assert_eq!(expired(&mut table, t0 + TTL), []);
         assert_eq!(expired(&mut table, t0 + TTL * 3 / 2), [Expiry { session: SessionId(1), generation: 1 }]);
         assert_eq!(expired(&mut table, t0 + TTL * 2), [], "proposed once");
+    }
+
+    #[test]
+    fn a_lease_has_not_the_time_of_one_before_it_with_its_id() {
+        let (mut table, t0) = (Deadlines::default(), Instant::now());
+        table.arm(&session(1, 1), t0);
+        let (now, longer) = (t0 + TTL / 3, Session { ttl: Millis(18_000), ..session(1, 1) });
+        assert_eq!(table.remaining(&session(1, 1), now), Some(TTL * 2 / 3));
+        assert_eq!(table.remaining(&session(1, 2), now), Some(TTL));
+        assert_eq!(table.remaining(&longer, now), Some(TTL * 2));
     }
 
     #[test]
