@@ -409,6 +409,12 @@ impl Node {
         self.0.members()
     }
 
+    /// Whether a member has spoken with this node since its start.
+    #[must_use]
+    pub fn has_met(&self, member: NodeId) -> bool {
+        self.0.peers_seen.knows(member)
+    }
+
     /// Figures for metrics.
     #[must_use]
     pub fn figures(&self) -> Figures {

@@ -17,6 +17,8 @@ use crate::{App, Caller, Fault};
 const CHANGE: Duration = Duration::from_secs(30);
 /// What one member has decided another one learns a moment later: look so often.
 const AGAIN: Duration = Duration::from_millis(10);
+/// A member that has just come may count as unreachable for less than this.
+const REDIAL: Duration = Duration::from_secs(1);
 
 /// All members as this node sees them.
 #[must_use]
@@ -34,6 +36,17 @@ pub fn all(app: &App) -> Vec<MemberStatus> {
         }
     }
     members
+}
+
+/// A founder serves up to a second or two before its client URL is part of the membership. Wait for that, unless the founder
+/// has not come, is gone again, or there is no leader to write it.
+pub async fn await_urls(app: &App) {
+    let began = Instant::now();
+    let is_awaited = |known: &MemberStatus| {
+        let is_gone = known.reachable == Some(false) && began.elapsed() > REDIAL;
+        known.member.client.is_empty() && known.member.key.is_none() && app.node.has_met(known.id) && !is_gone
+    };
+    until(app.deadline(), || app.leader().is_none() || !all(app).iter().any(is_awaited)).await;
 }
 
 /// One of them.

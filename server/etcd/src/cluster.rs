@@ -36,6 +36,7 @@ pub async fn list(call: Call, request: MemberListRequest) -> Answer<Members> {
     if request.linearizable {
         etcd::settle(&call.app, &call.caller(), &Selection::Prefix(Vec::new()), false).await.said()?;
     }
+    member::await_urls(&call.app).await;
     Ok(members(&call))
 }
 

@@ -66,6 +66,9 @@ impl Route {
         } else if self == Self::Keys {
             keys::answer(&app, principal, request).await.unwrap_or_else(|error| error.response())
         } else {
+            if matches!(self, Self::Members | Self::Machines) {
+                coracle_app::member::await_urls(&app).await;
+            }
             let rest = request.uri().path()[self.name().len()..].trim_matches('/');
             self.look(&app, rest, request.method().is_safe())
         };

@@ -7,7 +7,7 @@ use coracle_tests::wait::{self, PATIENCE};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::{b64, has_keys, put, refused, v3, watch};
+use super::{b64, has_keys, number, put, refused, v3, watch};
 
 fn lock(http: &Http, lease: i64) -> JoinHandle<Value> {
     let call = http.post("/v3/lock/lock", json!({"name": b64("l"), "lease": lease}).to_string());
@@ -106,6 +106,49 @@ async fn a_follower_shows_what_it_has_answered() {
         put(http, "k", &round.to_string(), 0).await;
         let found = v3(http, "kv/range", json!({"key": b64("k"), "serializable": true})).await;
         assert_eq!(found["kvs"][0]["value"], b64(&round.to_string()));
+    }
+}
+
+/// Clients take their endpoints from the first list that they get.
+#[tokio::test(flavor = "multi_thread")]
+async fn founders_that_are_ready_are_listed_with_their_urls() {
+    let cluster = Cluster::start_with(3, &["--request-timeout", "1m"]).await;
+    let urls: Vec<_> = cluster.nodes.iter().map(Node::url).collect();
+    let lists = cluster.nodes.iter().map(async |node| {
+        let machines = node.http().get("/v2/machines").patience(PATIENCE).expect(200);
+        let (listed, machines) = tokio::join!(v3(node.http(), "cluster/member/list", json!({})), machines);
+        for (place, url) in urls.iter().enumerate() {
+            assert_eq!(listed["members"][place]["clientURLs"], json!([url]), "{listed}");
+            assert!(machines.text().contains(url), "{machines:?}");
+        }
+    });
+    futures::future::join_all(lists).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_list_waits_for_a_founder_that_has_not_come() {
+    let mut cluster = Cluster::prepare(3);
+    for node in &mut cluster.nodes[..2] {
+        node.add(&["--request-timeout", "10m"]);
+        node.start();
+    }
+    cluster.ready().await;
+    let listed = v3(cluster.nodes[0].http(), "cluster/member/list", json!({})).await;
+    let urls = [1, 2].map(|place| &listed["members"][place]["clientURLs"]);
+    assert_eq!(urls, [&json!([cluster.nodes[1].url()]), &Value::Null]);
+}
+
+/// The leader's clock learns of leases ten times a second.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_that_is_granted_again_has_its_own_time() {
+    let cluster = Cluster::start(1).await;
+    let http = cluster.nodes[0].http();
+    for ttl in [1_000, 2_000].repeat(10) {
+        v3(http, "lease/grant", json!({"ID": 7, "TTL": ttl})).await;
+        let left = number(&v3(http, "lease/timetolive", json!({"ID": 7})).await["TTL"]);
+        assert!((ttl - 500..ttl).contains(&left), "{left} of {ttl}");
+        v3(http, "lease/keepalive", json!({"ID": 7})).await;
+        v3(http, "lease/revoke", json!({"ID": 7})).await;
     }
 }
 
