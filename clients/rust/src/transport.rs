@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 pub(crate) use self::contact::{Contact, Misses};
 pub(crate) use self::failure::Failure;
-use self::failure::{broken, is_unsent, timed_out, unanswered};
+use self::failure::{broken, is_unsent, timed_out, unanswered, unfit};
 pub(crate) use self::route::{Route, Routes};
 use crate::Error;
 use crate::backoff::Backoff;
@@ -27,9 +27,6 @@ use crate::clock::Moment;
 
 /// Any longer time means "without end", and is cut to this, which a clock can still add.
 pub(crate) const ENDLESS: Duration = Span::MAX.as_duration();
-
-/// How often a first request is begun anew at once, because its connection had ended before it was sent.
-const RACES: usize = 16;
 
 /// Connections to all nodes; shared by all clones of a client.
 #[derive(Debug)]
@@ -184,17 +181,19 @@ impl Transport {
         route: Route,
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, Failure> {
-        let failed = |error| unanswered(&error, self.routes.endpoint(route), self.contact.is_made());
-        // Why our certificate is refused is heard only if the request is quicker than the alert: about every other time.
-        let copies = if self.contact.is_made() { 0 } else { RACES };
-        for _ in 0..copies {
-            let Some(copy) = request.try_clone() else { break };
-            match copy.send().await {
-                Err(error) if is_unsent(&error) => {}
-                sent => return sent.map_err(failed),
-            }
+        let error = match request.send().await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        let (url, was_reached) = (self.routes.endpoint(route), self.contact.is_made());
+        // Why our certificate is refused is heard only if the request is quicker than the alert.
+        if !was_reached
+            && is_unsent(&error)
+            && let Some(refusal) = Box::pin(self.routes.objection(route)).await
+        {
+            return Err(unfit(&refusal, url));
         }
-        request.send().await.map_err(failed)
+        Err(unanswered(&error, url, was_reached))
     }
 
     async fn attempt<T>(

@@ -99,19 +99,24 @@ pub(super) fn is_unsent(error: &reqwest::Error) -> bool {
     causes(error).any(|cause| matches!(&*cause.to_string(), "client error (Canceled)" | "channel closed"))
 }
 
+/// TLS with the endpoint `url` fails, and will again.
+pub(super) fn unfit(refusal: &Refusal, url: &str) -> Failure {
+    let advice = match refusal {
+        Refusal::NoTls => ": write http://",
+        Refusal::Foreign => ": name its authority, or itself, with --cacert (`ca_file` in Rust)",
+        Refusal::Ours(_) => {
+            ": give one that it takes with --cert and --key (`cert_file`, `key_file` in Rust)"
+        }
+        Refusal::PeerPort | Refusal::Theirs(_) => "",
+    };
+    Failure::Unfit { detail: format!("{url}: {refusal}{advice}"), is_tls: true }
+}
+
 /// Not even the head of an answer has come from the endpoint `url`.
 pub(super) fn unanswered(error: &reqwest::Error, url: &str, was_reached: bool) -> Failure {
     let cause = causes(error).last().unwrap_or(error);
     if let Some(refusal) = Refusal::of(error) {
-        let advice = match refusal {
-            Refusal::NoTls => ": write http://",
-            Refusal::Foreign => ": name its authority, or itself, with --cacert (`ca_file` in Rust)",
-            Refusal::Ours(_) => {
-                ": give one that it takes with --cert and --key (`cert_file`, `key_file` in Rust)"
-            }
-            Refusal::PeerPort | Refusal::Theirs(_) => "",
-        };
-        Failure::Unfit { detail: format!("{url}: {refusal}{advice}"), is_tls: true }
+        unfit(&refusal, url)
     } else if error.is_builder() {
         Failure::Unfit {
             detail: format!("the request cannot be sent, and may be too long: {cause}"),

@@ -6,6 +6,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use coracle_tls::Refusal;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
 use crate::Error;
 use crate::call::Call;
 use crate::names::Names;
@@ -69,6 +75,21 @@ impl Routes {
         if current.route == route {
             *current = Current { route: Route(route.0.wrapping_add(1)), ..Current::default() };
         }
+    }
+
+    /// What an endpoint has against our certificate. TLS 1.3 says it after the handshake, so shake hands and listen.
+    pub(super) async fn objection(&self, route: Route) -> Option<Refusal> {
+        let url = url::Url::parse(self.endpoint(route)).ok().filter(|url| url.scheme() == "https")?;
+        let (host, port) = (url.host_str()?.trim_matches(['[', ']']), url.port_or_known_default()?);
+        let name = ServerName::try_from(host.to_owned()).ok()?;
+        let listen = async {
+            let tcp = TcpStream::connect((host, port)).await?;
+            let mut stream = TlsConnector::from(Arc::new(self.tls.clone())).connect(name, tcp).await?;
+            // Whoever has no objection hangs up then. Who has one may have already.
+            let _ = stream.shutdown().await;
+            stream.read(&mut [0]).await
+        };
+        Refusal::of(&tokio::time::timeout(self.connect_timeout, listen).await.ok()?.err()?)
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
