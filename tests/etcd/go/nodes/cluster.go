@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/version"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -28,8 +29,19 @@ func Subject(t testing.TB, count int, certificates *Certificates) *Cluster {
 	return found(t, "n", count, certificates, coracle)
 }
 
-// Etcd starts one node of real etcd.
-func Etcd(t testing.TB) *Node { return found(t, "etcd", 1, nil, etcd).Nodes[0] }
+// Etcd starts one node of real etcd, and waits until it knows its own version. It serves before that, now and then
+// for four seconds, and says meanwhile that its storage is of 3.5.
+func Etcd(t testing.TB) *Node {
+	c := found(t, "etcd", 1, nil, etcd)
+	Until(t, "etcd knows its version", func(ctx context.Context) error {
+		status, err := pb.NewMaintenanceClient(c.clients[0].ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+		if err == nil && status.StorageVersion != version.APIVersion+".0" {
+			return fmt.Errorf("its storage is of %q", status.StorageVersion)
+		}
+		return err
+	})
+	return c.Nodes[0]
+}
 
 func coracle(n *Node, founders []*Node, certificates *Certificates) []string {
 	command := []string{
