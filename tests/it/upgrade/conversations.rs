@@ -54,13 +54,39 @@ async fn keep_open(http: Http, method: Method, path: String, body: String, sessi
     }
 }
 
+/// The requests of `server/process/tests/http/v2/recorded.rs`, in the format of the others. None may change anything.
+fn of_version_2(recorded: &str) -> String {
+    let block = |line: &str| match *line.split(' ').collect::<Vec<_>>() {
+        [method @ ("PUT" | "POST" | "DELETE"), path, ref form @ ..] => Some(format!(
+            "{method} {path}\ncontent-type: application/x-www-form-urlencoded\n> {}\n\n",
+            form.concat()
+        )),
+        _ => None,
+    };
+    recorded.lines().filter_map(block).collect()
+}
+
+/// All conversations, each with its name.
+fn conversations() -> Vec<(String, String)> {
+    let files = |folder: &str| {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+        let paths = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+        paths.filter(|path| path.is_file()).map(|path| {
+            (path.file_name().unwrap().display().to_string(), std::fs::read_to_string(path).unwrap())
+        })
+    };
+    let version_2: String = files("../server/testdata/v2").map(|(_, text)| of_version_2(&text)).collect();
+    assert!(!version_2.is_empty());
+    [("v2".to_owned(), version_2)].into_iter().chain(files("../server/testdata")).collect()
+}
+
 /// The format is described in `server/process/tests/http/conversations.rs`. Answers the last revision.
-async fn converse(old: &Path, file: &Path) -> u64 {
+async fn converse(old: &Path, title: &str, conversation: &str) -> u64 {
     let mut cluster = found(&[Version::Holding, Version::Old(old)], &[]).await;
     let_lead(&cluster.nodes[0]).await;
     let (http, sessions) = (cluster.nodes[0].http().clone(), Sessions::default());
     let (mut running, mut named) = (JoinSet::new(), BTreeMap::new());
-    for block in std::fs::read_to_string(file).unwrap().split("\n\n") {
+    for block in conversation.split("\n\n") {
         let block = sessions.fill(block);
         let mut lines =
             block.trim().lines().take_while(|line| *line != "----").filter(|it| !it.starts_with('#'));
@@ -90,7 +116,7 @@ async fn converse(old: &Path, file: &Path) -> u64 {
             [name] => named.remove(name).into_iter().for_each(|stream| stream.abort()),
             _ => continue,
         }
-        println!("{}: {first}", file.file_name().unwrap().display());
+        println!("{title}: {first}");
         cluster.converged().await;
     }
     assert_eq!(level(&cluster.nodes[0]).await, 1);
@@ -101,9 +127,8 @@ async fn converse(old: &Path, file: &Path) -> u64 {
 async fn a_new_leader_proposes_nothing_that_an_old_member_applies_otherwise() {
     let Some(old) = program::old() else { return };
     let _busy = BUSY.lock().await;
-    let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/testdata")).unwrap();
     let conversations =
-        futures::stream::iter(files).map(async |file| converse(&old, &file.unwrap().path()).await);
+        futures::stream::iter(conversations()).map(async |(title, text)| converse(&old, &title, &text).await);
     let revisions: u64 = conversations.buffer_unordered(TOGETHER).collect::<Vec<_>>().await.iter().sum();
     println!("{revisions} revisions");
     assert!(revisions > 300, "the requests have changed too little: {revisions} revisions");
