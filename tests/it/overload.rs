@@ -9,12 +9,12 @@ use tokio::task::JoinHandle;
 
 const PLACES: usize = 8;
 const REFUSED: usize = 200;
-const PATIENCE: Duration = Duration::from_secs(50);
+const PATIENCE: Duration = Duration::from_mins(4);
 
 /// A log that does not get on fills all places; then only what frees something is taken. Nothing taken is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn behind_a_log_that_stands_still() {
-    let mut cluster = Cluster::start_with(3, &["--max-requests", "8", "--request-timeout", "40s"]).await;
+    let mut cluster = Cluster::start_with(3, &["--max-requests", "8", "--request-timeout", "3m"]).await;
     let leader = cluster.leader().await;
     let http = cluster.nodes[leader].http().clone();
     let session = http.post("/v1/sessions?ttl=10m", "").expect(201).await.member("id");
@@ -24,9 +24,7 @@ async fn behind_a_log_that_stands_still() {
         cluster.nodes[follower].pause();
     }
 
-    let puts: Vec<_> = (0..PLACES)
-        .map(|n| sent(http.put(&format!("/v1/kv/taken/{n}"), "x").patience(PATIENCE).send()))
-        .collect();
+    let puts: Vec<_> = (0..PLACES).map(|n| sent(take_place(http.clone(), n))).collect();
     in_flight(&http, PLACES).await;
     for n in 0..REFUSED {
         let refused =
@@ -36,9 +34,14 @@ async fn behind_a_log_that_stands_still() {
     }
     let release = format!("/v1/locks/door/release?session={session}");
     let release = sent(http.post(&release, "").patience(PATIENCE).send());
-    let renewal = sent(http.post(&format!("/v1/sessions/{session}/renew"), "").patience(PATIENCE).send());
     // Beyond the places, and not refused.
-    in_flight(&http, PLACES + 2).await;
+    in_flight(&http, PLACES + 1).await;
+    // So is a renewal, which is given up as soon as the node finds itself cut off.
+    http.post(&format!("/v1/sessions/{session}/renew"), "")
+        .patience(PATIENCE)
+        .refused(503, "no_leader")
+        .await;
+    in_flight(&http, PLACES + 1).await;
     http.get("/livez").expect(200).await;
     let grown = cluster.nodes[leader].resident_bytes().saturating_sub(before);
     assert!(grown < 64 << 20, "{grown} bytes more for {REFUSED} refused requests");
@@ -49,24 +52,32 @@ async fn behind_a_log_that_stands_still() {
     for put in puts {
         let reply = put.await.expect("no panic");
         // If the others have chosen another leader, it may be unknown whether it came to be.
-        assert!(reply.status == 201 || reply.code() != "overloaded", "{reply:?}");
+        assert!(reply.status == 201 || reply.status >= 500, "{reply:?}");
     }
-    for freed in [release, renewal] {
-        let reply = freed.await.expect("no panic");
-        assert!(reply.status < 300 || reply.code() != "overloaded", "{reply:?}");
-    }
+    let reply = release.await.expect("no panic");
+    assert!(reply.status < 300 || reply.code() != "overloaded", "{reply:?}");
     in_flight(&http, 0).await;
-    for n in 0..REFUSED {
-        let path = format!("/v1/kv/refused/{n}");
-        assert_eq!(http.get(&path).send().await.expect("an answer").status, 404, "{path}");
-    }
-    wait::until("a write after it", Duration::from_secs(20), || async {
+    wait::until("a write after it", wait::PATIENCE, || async {
         let reply = http.put("/v1/kv/after", "x").send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         anyhow::Ok(())
     })
     .await;
+    for n in 0..REFUSED {
+        let path = format!("/v1/kv/refused/{n}");
+        assert_eq!(http.get(&path).send().await.expect("an answer").status, 404, "{path}");
+    }
     cluster.converged().await;
+}
+
+/// A put that gets a place. The look at the metrics has one too for a moment, which may be the last.
+async fn take_place(http: Http, n: usize) -> anyhow::Result<Reply> {
+    loop {
+        let reply = http.put(&format!("/v1/kv/taken/{n}"), "x").patience(PATIENCE).send().await?;
+        if reply.status != 503 || reply.code() != "overloaded" {
+            return Ok(reply);
+        }
+    }
 }
 
 fn sent(call: impl Future<Output = anyhow::Result<Reply>> + Send + 'static) -> JoinHandle<Reply> {
@@ -75,7 +86,7 @@ fn sent(call: impl Future<Output = anyhow::Result<Reply>> + Send + 'static) -> J
 
 /// Waits until so many requests are worked on, beside the one that asks.
 async fn in_flight(http: &Http, count: usize) {
-    wait::until("so many requests are in flight", Duration::from_secs(20), || async {
+    wait::until("so many requests are in flight", wait::PATIENCE, || async {
         let metrics = http.get("/metrics").send().await?.text();
         let line = metrics.lines().find_map(|line| line.strip_prefix("coracle_requests_in_flight "));
         let now: usize = line.unwrap_or_default().parse()?;

@@ -19,13 +19,15 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(
     mut look: impl FnMut() -> F,
 ) -> T {
     let end = Instant::now() + deadline;
+    let mut failure = "no answer to any look".to_owned();
     loop {
         let left = end.saturating_duration_since(Instant::now());
-        let failure = match tokio::time::timeout(left.max(PAUSE), look()).await {
+        match tokio::time::timeout(left.max(PAUSE), look()).await {
             Ok(Ok(value)) => return value,
-            Ok(Err(failure)) => failure.to_string(),
-            Err(_) => "no answer to the last look".to_owned(),
-        };
+            Ok(Err(error)) => failure = error.to_string(),
+            // The deadline has cut this look short: the one before says more.
+            Err(_) => {}
+        }
         assert!(Instant::now() < end, "not within {deadline:?}: {what}; last: {failure}");
         tokio::time::sleep(PAUSE).await;
     }
