@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt};
 use rand::distr::{Alphanumeric, SampleString};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::http::Http;
@@ -17,6 +17,8 @@ use crate::{program, wait};
 
 /// Of one transaction: bytes, and keys at most.
 const TOGETHER: (usize, usize) = (1 << 20, 128);
+/// After so many the letters repeat. LZ4 looks back 64 KiB.
+const LETTERS: usize = 4 << 20;
 /// Transactions under way at once.
 const LOADERS: usize = 4;
 /// Callers that put and get meanwhile, and their pause between two rounds.
@@ -87,17 +89,16 @@ impl Backup {
     /// If a write fails.
     pub async fn load(self, http: &Http) -> Result<()> {
         let together = (TOGETHER.0 / self.size.max(1)).clamp(1, TOGETHER.1);
+        // Drawing or escaping each value would take minutes in a debug build.
+        let letters = &Alphanumeric.sample_string(&mut rand::rng(), LETTERS.min(self.bytes) + self.size);
         let writes = (0..self.keys()).step_by(together).map(|start| async move {
             let put = |key| {
-                let value = Alphanumeric.sample_string(&mut rand::rng(), self.size);
-                json!({"op": "put", "key": format!("bulk/{key:08}"), "value": value})
+                let value = &letters[key * self.size % LETTERS..][..self.size];
+                format!(r#"{{"op":"put","key":"bulk/{key:08}","value":"{value}"}}"#)
             };
             let puts: Vec<_> = (start..(start + together).min(self.keys())).map(put).collect();
-            let reply = http
-                .post("/v1/txn", json!({"then": puts}).to_string())
-                .patience(wait::PATIENCE)
-                .send()
-                .await?;
+            let body = format!(r#"{{"then":[{}]}}"#, puts.join(","));
+            let reply = http.post("/v1/txn", body).patience(wait::PATIENCE).send().await?;
             ensure!(reply.status == 200, "{reply:?}");
             Ok(())
         });

@@ -101,6 +101,7 @@ impl Node {
         let outlet = Outlet { node, pieces: sender, taken: taken.clone(), patience, began, shortage };
         let work = async move {
             priority::give_way();
+            priority::hurry();
             let made = outlet.make(tell);
             if let Err(reason) = &made {
                 tracing::warn!(%reason, "a backup was broken off");

@@ -73,7 +73,7 @@ async fn make(
     app.settle(caller, &Selection::Prefix(Vec::new()), freshness).await?;
     let backup = app.node.backup(app.config.idle_timeout.as_duration(), place);
     let Ok(backup) = tokio::time::timeout(CHECKPOINT, backup).await else {
-        let detail = "the checkpoint for a snapshot was not written within a minute: the disk is slow";
+        let detail = "the checkpoint for a snapshot was not written within a minute: no core is idle, and it gives way to all other work, or else the disk is slow. It goes on: ask again, or ask another node";
         return Err(Fault::new(Code::NotReady, detail));
     };
     backup.map_err(|error| {

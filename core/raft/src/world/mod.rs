@@ -27,7 +27,7 @@ use rand::{Rng, SeedableRng};
 use crate::files::Files;
 use crate::types::Entry;
 
-pub use priority::in_background;
+pub use priority::{hurry, in_background};
 pub use runtime::Runtime;
 pub use socket::{Arrivals, Connection, Duplex, Listener, Socket};
 pub use task::{Task, aside, aside_in_turn, spawn, spawn_blocking};

@@ -14,8 +14,11 @@ const NICER: i32 = 10;
 /// So long it runs without a rest, and so long it rests. A thread that wakes up waits for the end of the slice of whoever
 /// runs on its core, however nice that one is; a request passes a dozen such threads, on all nodes.
 const TURN: Duration = Duration::from_micros(200);
+/// The rest of a thread that [hurries](hurry). Whoever waits for its core gets it all the same, after one turn at most.
+const SHORT_REST: Duration = Duration::from_micros(10);
 
 thread_local! {
+    static REST: Cell<Duration> = const { Cell::new(TURN) };
     /// Since when the thread has run, if it gives way.
     static RUNNING: Cell<Option<Instant>> = const { Cell::new(None) };
 }
@@ -33,10 +36,16 @@ pub fn give_way() {
     RUNNING.set(Some(Instant::now()));
 }
 
+/// From here on the calling thread rests only for a moment, so it gets most of an idle core instead of less than half:
+/// somebody waits for the end of its work, too.
+pub fn hurry() {
+    REST.set(SHORT_REST);
+}
+
 /// To be called again and again in the middle of long work: rests if it is time, on a thread that gives way.
 pub fn rest() {
     if RUNNING.get().is_some_and(|since| since.elapsed() >= TURN) {
-        thread::sleep(TURN);
+        thread::sleep(REST.get());
         RUNNING.set(Some(Instant::now()));
     }
 }

@@ -113,6 +113,9 @@ impl Write for Paced {
         if self.unsynced >= UNSYNCED_BYTES {
             self.file.sync_data()?;
             self.unsynced = 0;
+            // Nobody reads it soon: its pages would push those of the node's database out of the system's cache.
+            #[cfg(target_os = "linux")]
+            let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
         }
         self.file.write(bytes).inspect(|written| self.unsynced += written)
     }

@@ -34,6 +34,7 @@ pub async fn pass_on<E: Display>(
     let mut tee = Tee { pieces: receiver, piece: Bytes::new(), out, unwritten: None };
     let path = name.to_owned();
     let check = move || {
+        world::hurry();
         let found = flaw::survey(&mut tee, &path, |_, key, value| {
             taken.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
             Ok(())
