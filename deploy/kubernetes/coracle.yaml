@@ -116,10 +116,10 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # An election is over before it has failed three times. Full disks and replicas that differ fail on all pods at
-          # once, and are mended through the Service: they have alerts.
+          # An election is over before it has failed three times. Disks fill on all pods at once, and are mended through
+          # the Service: they have an alert.
           readinessProbe:
-            httpGet: {path: "/readyz?exclude=space,hash", port: metrics}
+            httpGet: {path: "/readyz?exclude=space", port: metrics}
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 3

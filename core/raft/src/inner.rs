@@ -325,6 +325,7 @@ impl Inner {
             live_bytes: store.live_bytes(),
             settings: store.settings().clone(),
             diverged: self.shared.diverged.load(Ordering::Acquire),
+            doubted: self.shared.doubted.load(Ordering::Acquire),
             full: self.wal.is_full(),
             state_full: self.disk.is_full(),
             stopped: self.shared.failure(),

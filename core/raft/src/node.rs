@@ -211,6 +211,8 @@ pub struct Status {
     pub settings: Settings,
     /// A replica has reported another hash for the same revision.
     pub diverged: bool,
+    /// And no majority of the voters is known to have this one.
+    pub doubted: bool,
     /// The log has no space.
     pub full: bool,
     /// Checkpoints, or a snapshot on its way in, have no space.

@@ -63,6 +63,8 @@ pub struct Shared {
     pub checkpoints_asked: CheckpointsAsked,
     /// A replica has reported another hash for the same revision.
     pub diverged: AtomicBool,
+    /// And no majority is known to have ours.
+    pub doubted: AtomicBool,
     stopping: AtomicBool,
     stopped: watch::Sender<Option<Arc<str>>>,
 }
@@ -92,6 +94,7 @@ impl Shared {
             checkpointed: AtomicU64::new(index),
             checkpoints_asked: CheckpointsAsked::default(),
             diverged: AtomicBool::new(false),
+            doubted: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             stopped: watch::Sender::new(None),
         }

@@ -36,7 +36,7 @@ pub async fn is_ready(app: &App, deadline: Instant) -> Checks {
         ("draining", app.is_leaving().then(|| "shutting down".to_owned())),
         ("stopped", status.stopped.map(|reason| reason.to_string())),
         ("space", space),
-        ("hash", status.diverged.then(|| "another replica has another state hash".to_owned())),
+        ("hash", status.doubted.then(|| "replicas differ, and no majority has this state hash".to_owned())),
         ("read", read),
     ]
 }

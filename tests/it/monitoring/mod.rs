@@ -4,6 +4,7 @@ mod logs;
 mod metrics;
 mod port;
 mod prometheus;
+mod replicas;
 
 use std::collections::BTreeMap;
 

@@ -1,0 +1,36 @@
+//! A replica whose state is not that of the others.
+
+use coracle_tests::cluster::Cluster;
+use coracle_tests::node::Node;
+use coracle_tests::wait::{self, PATIENCE};
+use futures::StreamExt;
+
+/// All three were unready, so a balancer had nobody left.
+#[tokio::test(flavor = "multi_thread")]
+async fn all_raise_the_alarm_and_only_the_odd_one_is_unready() {
+    let mut cluster = Cluster::prepare(3);
+    let refused: Vec<_> = (200..210).map(|index| index.to_string()).collect();
+    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    cluster.ready().await;
+    cluster.nodes[2].add(&["--refuse-entry", &refused.join(",")]);
+    cluster.nodes[2].restart().await;
+    // Hashes are remembered at each 1024th revision.
+    let http = cluster.nodes[0].http();
+    let put = |n| async move {
+        wait::until("a put", PATIENCE, || async {
+            anyhow::ensure!(http.put(&format!("/v1/kv/{n}"), "x").send().await?.status < 300);
+            Ok(())
+        })
+        .await;
+    };
+    futures::stream::iter(0..1100).for_each_concurrent(32, put).await;
+    for (node, check) in cluster.nodes.iter().zip(["[+]hash ok", "[+]hash ok", "[-]hash failed"]) {
+        wait::until("it knows where it stands", PATIENCE, || async {
+            let hash = node.http().get("/v1/maintenance/hash").send().await?.json();
+            let checks = node.http().get("/readyz?verbose").send().await?.text();
+            anyhow::ensure!(hash["diverged"] == true && checks.contains(check), "{hash} {checks}");
+            Ok(())
+        })
+        .await;
+    }
+}
