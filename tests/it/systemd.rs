@@ -85,6 +85,14 @@ async fn the_first_founder_is_ready_alone_and_a_restarted_member_only_with_a_maj
     assert!(systemd.hears(READY).contains("STATUS=no leader"), "{:?}", systemd.heard);
     let (code, said) = asked_if_ready(&cluster.nodes[0].url(), &[]);
     assert_eq!(code, Some(5), "{said}");
+    // The cause was cut off after 200 characters, or the command gave up just before the node told it.
+    until("the whole cause", PATIENCE, || async {
+        let (_, said) = asked_if_ready(&cluster.nodes[0].url(), &[]);
+        let is_whole = said.contains(&cluster.nodes[2].peer_address()) && said.contains("or mend that");
+        anyhow::ensure!(said.contains("not_ready: read failed: no leader") && is_whole, "{said}");
+        Ok(())
+    })
+    .await;
 
     cluster.nodes[1].restart().await;
     while !["STATUS=leading\n", "STATUS=following n2\n"].contains(&&*systemd.hears("STATUS=")) {}

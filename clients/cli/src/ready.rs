@@ -12,11 +12,11 @@ pub const HELP: &str = "Examples:
   coracle ready
   coracle ready --timeout 5m
 
-It asks /readyz for two seconds, or as long as --timeout says. Of several URLs each must be ready. The address of
+It asks /readyz for three seconds, or as long as --timeout says. Of several URLs each must be ready. The address of
 --metrics-listen will do, and needs no certificate.";
 
-/// Less than a health check waits.
-const BRIEFLY: Duration = Duration::from_secs(2);
+/// Less than a health check waits, and more than the two seconds after which a node says why it cannot read.
+const BRIEFLY: Duration = Duration::from_secs(3);
 
 pub async fn run(connection: &Connection) -> Result<(), Failure> {
     let patience = connection.timeout.map_or(BRIEFLY, Span::as_duration);

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use coracle_api::{Effect, Problem, Span};
+use coracle_api::{Code, Effect, Problem, Span};
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use serde::de::DeserializeOwned;
@@ -263,8 +263,12 @@ async fn refusal(response: reqwest::Response) -> Failure {
         response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
     let (status, retry_after) =
         (response.status().as_u16(), seconds.map(|seconds| Duration::from_secs(seconds).min(ENDLESS)));
-    let url = response.url().origin();
-    match response.bytes().await.map(|body| Problem::parse(status, &body)) {
+    let (url, is_of_checks) = (response.url().origin(), response.url().path().ends_with("/readyz"));
+    let problem = |body: Bytes| {
+        let failed = (is_of_checks && status == 503).then(|| failed_checks(&body)).flatten();
+        failed.unwrap_or_else(|| Problem::parse(status, &body))
+    };
+    match response.bytes().await.map(problem) {
         Ok(problem) if problem.extra.contains_key("wrong_port") => Failure::Unfit {
             detail: format!("{} url={}", problem.detail, url.ascii_serialization()),
             is_tls: false,
@@ -272,6 +276,12 @@ async fn refusal(response: reqwest::Response) -> Failure {
         Ok(problem) => Failure::Problem { problem: Box::new(problem), retry_after },
         Err(error) => broken(&error),
     }
+}
+
+/// `/readyz` says no in lines of text, such as `[-]read failed: no leader`.
+fn failed_checks(body: &[u8]) -> Option<Problem> {
+    let failed: Vec<_> = str::from_utf8(body).ok()?.lines().filter_map(|it| it.strip_prefix("[-]")).collect();
+    (!failed.is_empty()).then(|| Problem::new(Code::NotReady, failed.join("; ")))
 }
 
 fn unix_ms() -> u64 {
