@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use coracle_client::api::{Instant, Span};
 use coracle_client::quote;
+use coracle_server::backup::family_word;
 use coracle_server::{Beginning, Config, Refounded, Restored, config};
 use serde_json::json;
 
@@ -163,7 +164,7 @@ fn report(connection: &Connection, made: &Restored, data: &Path, founders: usize
         made.advanced.iter().map(|(name, _, now)| (name.clone(), json!(now))).collect();
     let shown = json!({
         "name": name, "revision": revision.0, "term": term, "index": index, "written_at": written, "data": data, "epoch": epoch.0,
-        "sessions_ended": ended.sessions, "counters_advanced": advanced,
+        "sessions_ended": ended.sessions, "keys_deleted": ended.keys, "counters_advanced": advanced,
     });
     let start = format!("coracle serve --name {} --data {}", quote(name), quote(&data));
     let what =
@@ -175,6 +176,7 @@ fn report(connection: &Connection, made: &Restored, data: &Path, founders: usize
         ("last written", written),
         ("new epoch", format!("{epoch}, from revision {}", epoch.start())),
         ("sessions ended", ended.sessions.to_string()),
+        ("keys gone with them", ended.keys.to_string()),
     ];
     fields.extend(
         made.advanced
@@ -187,11 +189,21 @@ fn report(connection: &Connection, made: &Restored, data: &Path, founders: usize
 
 /// What only the operator can decide.
 fn warn(made: &Restored) {
-    let ended = made.cluster.ended;
-    if ended.sessions > 0 {
-        let ttl = Span::from_millis_saturating(ended.longest_ttl.0);
+    let ended = &made.cluster.ended;
+    if ended.keys > 0 {
         say!(
-            "coracle: all locks are free. Their holders may believe in them for up to {ttl} after the old cluster's end"
+            "coracle: {} key(s) have gone with their sessions or leases: their owners must write them again",
+            ended.keys
+        );
+    }
+    let ttls = ended.longest_ttl.iter();
+    let ttls: Vec<_> = ttls
+        .map(|(of, ttl)| format!("{} {}", family_word(*of), Span::from_millis_saturating(ttl.0)))
+        .collect();
+    if !ttls.is_empty() {
+        say!(
+            "coracle: all that sessions held is free at once. A holder learns that at its next renewal; one that reaches no node believes in it until its ttl has run out. The longest ttls: {}",
+            ttls.join(", ")
         );
     }
     if !made.set_back.is_empty() {

@@ -12,7 +12,7 @@ use crate::types::{Member, NodeId};
 
 /// The newest format of a data directory that this build opens. Format 2 is one whose log has gone on to level 2.
 pub const FORMAT: u32 = 2;
-const FILE: &str = "IDENTITY";
+pub(crate) const FILE: &str = "IDENTITY";
 
 /// Keep builds away that would not know what the entries of this level mean.
 ///

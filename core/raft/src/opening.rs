@@ -11,10 +11,15 @@ use crate::identity::{self, Identity};
 use crate::key;
 use crate::members::FOUNDERS;
 use crate::node::{Options, Start, StartError};
+use crate::refound;
 use crate::shared::Applied;
 use crate::types::{Member, Membership, NodeId};
 use crate::wal::{self, Wal};
 use crate::world;
+
+/// What a node keeps in its directory, its key aside.
+const FILES: [&str; 4] = ["IDENTITY", "IDENTITY.new", "HIGH-WATER", "PEERS"];
+const FOLDERS: [&str; 3] = ["log", "state", "snapshots"];
 
 /// Whose data directory this is; a new one becomes what the options say.
 pub fn identify(options: &Options) -> Result<Identity, StartError> {
@@ -29,6 +34,9 @@ pub fn identify(options: &Options) -> Result<Identity, StartError> {
         .list(data)
         .map_err(|error| StartError::Data(format!("cannot read {}: {error}", data.display())))?;
     if let Some(foreign) = names.iter().find(|name| !key::is_trace(name.as_ref())) {
+        if let Some(unfinished) = refound::unfinished(data) {
+            return Err(unfinished);
+        }
         return Err(StartError::Data(format!(
             "{} holds {foreign} and no IDENTITY: not a Coracle data directory. Choose an empty one with --data.",
             data.display()
@@ -87,12 +95,17 @@ fn check_same(identity: &Identity, options: &Options) -> Result<(), StartError> 
 
 /// Leave a directory as empty as it was before a start that came to nothing.
 pub fn forget(data: &Path) {
-    for file in ["IDENTITY", "HIGH-WATER", "PEERS"] {
+    for file in FILES {
         let _ = files::current().remove(&data.join(file));
     }
-    for folder in ["log", "state", "snapshots"] {
+    for folder in FOLDERS {
         let _ = files::current().remove_dir(&data.join(folder));
     }
+}
+
+/// Whether [`forget`] removes what has this name.
+pub fn is_forgotten(name: &str) -> bool {
+    FILES.contains(&name) || FOLDERS.contains(&name)
 }
 
 /// Where an operator says that the members of a cluster with data are now: all that `--initial-cluster` can mean there.

@@ -5,6 +5,7 @@
 //! old cluster takes it for one of its own, and a new epoch, so that no client does.
 
 mod epoch;
+mod site;
 mod source;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,8 @@ use coracle_store::{Ended, Epoch, Program, Revision, Store, Timestamp};
 use openraft::storage::RaftLogStorage;
 use openraft::vote::RaftLeaderId;
 
+use self::site::Site;
+pub(crate) use self::site::unfinished;
 pub use self::source::Source;
 use self::source::State;
 use crate::checkpoint::{Extent, Position};
@@ -22,7 +25,7 @@ use crate::identity::{self, Identity};
 use crate::node::StartError;
 use crate::types::{LeaderId, Member, Membership, StoredMembership, Vote};
 use crate::wal::{self, Wal};
-use crate::{files, key, opening, world};
+use crate::{files, opening, world};
 
 /// The cluster that is to be.
 #[derive(Debug, Clone, Default)]
@@ -53,11 +56,11 @@ pub struct Refounded {
     pub ended: Ended,
 }
 
-/// Make a member of the new cluster in `data`, which must be empty or absent. `amend` sees the state of the new epoch before
-/// it is written; several founders must do the same to it.
+/// Make a member of the new cluster in `data`, which must be empty, absent, or left by an attempt that was cut short. `amend`
+/// sees the state of the new epoch before it is written; several founders must do the same to it.
 ///
 /// # Errors
-/// Says what is not as it should be. `data` is left as empty as it was.
+/// Says what is not as it should be. Nothing that was made stays in `data`.
 pub async fn refound(
     source: Source<'_>,
     data: &Path,
@@ -69,21 +72,19 @@ pub async fn refound(
     if let Some(own) = &founding.own {
         opening::found(&founding.founders, &founding.token, own)?;
     }
-    opening::create_private(data).map_err(|error| failed(data, &error))?;
-    let names = files::current().list(data).map_err(|error| failed(data, &error))?;
-    if !names.iter().all(|name| key::is_of_volume(name.as_ref())) {
-        return Err(failed(
-            data,
-            &"it is not empty: move away what is there, such as an unfinished restore, or choose another one with --data",
-        ));
-    }
+    let site = Site::take(data)?;
     let made = async {
         let (disk, state) = source.read(data, program).await?;
         let made = found(data, &disk, state, founding, amend).await;
         disk.close();
         made
     };
-    made.await.inspect_err(|_| opening::forget(data))
+    let made = made.await;
+    match made {
+        Ok(_) => site.finish(),
+        Err(_) => site.abandon(),
+    }
+    made
 }
 
 async fn found(

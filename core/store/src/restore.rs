@@ -3,11 +3,12 @@
 //! This is no entry: it is done to a state that is not in a cluster, before one is founded on it. Like an entry it is a
 //! function of its arguments, so that founders who do it each for themselves come to the same rows.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::apply::Entry;
 use crate::claim;
-use crate::command::Principal;
+use crate::command::{OnExpire, Principal};
 use crate::epoch::Epoch;
 use crate::history::History;
 use crate::ids::{Family, Key, Millis, SessionId};
@@ -18,11 +19,24 @@ use crate::store::Store;
 use crate::txn::{Draft, Txn};
 
 /// What has ended with an epoch.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ended {
     pub sessions: usize,
-    /// For so long one of them may believe that it lives.
-    pub longest_ttl: Millis,
+    /// Plain keys that were deleted with them.
+    pub keys: usize,
+    /// Of those that had something of this family: for so long one of them may believe that it still has.
+    pub longest_ttl: BTreeMap<Family, Millis>,
+}
+
+impl Ended {
+    fn count<'a>(&mut self, session: &Session, attached: impl IntoIterator<Item = &'a Key>) {
+        self.sessions += 1;
+        for family in attached.into_iter().map(Key::family) {
+            self.keys += usize::from(family == Family::KV && session.on_expire != OnExpire::Release);
+            let longest = self.longest_ttl.entry(family).or_default();
+            *longest = session.ttl.max(*longest);
+        }
+    }
 }
 
 impl Store {
@@ -49,6 +63,10 @@ impl Store {
                 && state.sessions.attached(session.id).iter().all(|key| key.family() == Family::KV)
         };
         let (of_keys, others): (Vec<_>, Vec<_>) = state.sessions.iter().cloned().partition(is_of_keys);
+        let mut ended = Ended::default();
+        for session in &others {
+            ended.count(session, state.sessions.attached(session.id));
+        }
         let who = Principal("cluster".into());
         let mut entry =
             Entry { txn: Txn::begin(state, &who), program: &**program, who: &who, removable: None };
@@ -60,8 +78,7 @@ impl Store {
         entry.txn.commit();
         claim::end_stakes(state, &**program, None);
         state.compact(state.revision);
-        let longest_ttl = others.iter().map(|session| session.ttl).max().unwrap_or_default();
-        Ended { sessions: others.len(), longest_ttl }
+        ended
     }
 }
 

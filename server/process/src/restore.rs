@@ -1,5 +1,6 @@
 //! A new cluster from a snapshot or from the data directory of a member, without a running node.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use coracle_host::config::Config;
@@ -37,8 +38,12 @@ pub struct Restored {
 pub async fn restore(file: &Path, config: &Config, beginning: Beginning) -> Result<Restored, String> {
     // What is wrong with the file is said in the words of `verify`, and before anything is made.
     backup::check(file).map_err(|error| format!("{error} file={}", file.display()))?;
-    // The node says where it is when it starts.
-    let own = Member::new(config.name.clone(), config.peer_listen.to_string(), "");
+    // The node says where it is when it starts. Any address replaces a loopback one, and `0.0.0.0` is none to dial.
+    let mut peer = config.peer_listen;
+    if peer.ip().is_unspecified() {
+        peer.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let own = Member::new(config.name.clone(), peer.to_string(), "");
     let (founders, token) = (home::founders(config), config.cluster_token.clone());
     let founding = Founding { own: Some(own), founders, token, epoch: None };
     make(Source::Snapshot(file), &config.data, founding, beginning).await

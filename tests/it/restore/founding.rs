@@ -50,8 +50,8 @@ async fn what_is_stored_stays_and_what_was_held_is_free() {
     lose(node);
 
     let (made, said) = result(&restore(&file, node, &[]));
-    assert_eq!(made["sessions_ended"], 3);
-    assert!(said.contains("up to 24h") && said.contains("2 counter(s)"), "{said}");
+    assert_eq!((&made["sessions_ended"], &made["keys_deleted"]), (&json!(3), &json!(1)));
+    assert!(said.contains("locks 24h") && said.contains("2 counter(s)"), "{said}");
     for start in ["first", "second"] {
         node.restart().await;
         let (after, messages) = read(node).await;
@@ -77,6 +77,46 @@ async fn what_is_stored_stays_and_what_was_held_is_free() {
         node.kill9();
     }
     assert!(file.exists());
+}
+
+/// The image listens at `0.0.0.0`. That stayed the member's address, so those who joined found no leader.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_address_of_the_restoring_process_is_not_kept() {
+    let mut cluster = Cluster::start(1).await;
+    let node = &mut cluster.nodes[0];
+    let file = save(node, "one.snapshot");
+    lose(node);
+    let settings = file.with_extension("toml");
+    fs::write(&settings, r#"peer_listen = "0.0.0.0:1""#).unwrap();
+    result(&restore(&file, node, &["--config", text(&settings)]));
+    node.restart().await;
+    wait::until("it is known where it listens", PATIENCE, || async {
+        let members = node.http().get("/v1/members").send().await?.text();
+        anyhow::ensure!(members.contains(&node.peer_address()), "{members}");
+        Ok(())
+    })
+    .await;
+}
+
+/// A lease of a year was told as the time for which locks are in doubt, and its keys went without a word.
+#[tokio::test(flavor = "multi_thread")]
+async fn it_says_how_many_keys_go_and_for_how_long_each_kind_is_believed_in() {
+    let cluster = Cluster::start(1).await;
+    let http = cluster.nodes[0].http();
+    http.post("/v3/lease/grant", r#"{"ID":7,"TTL":31536000}"#).expect(200).await;
+    http.post("/v3/lease/grant", r#"{"ID":8,"TTL":9000000000}"#).expect(200).await;
+    for key in ["YQ==", "Yg=="] {
+        http.post("/v3/kv/put", json!({"key": key, "lease": 7}).to_string()).expect(200).await;
+    }
+    let session =
+        http.post("/v1/sessions", r#"{"ttl":"2h","on_expire":"release"}"#).expect(201).await.member("id");
+    http.put(&format!("/v1/kv/released?session={session}"), "x").expect(201).await;
+    http.put("/v1/kv/own?ttl=3h", "x").expect(201).await;
+    http.post("/v1/locks/deploy/acquire?ttl=1h", "").expect(200).await;
+    let file = save(&cluster.nodes[0], "leases.snapshot");
+    let (made, said) = result(&restore(&file, &Node::new("new", cluster.folder()), &[]));
+    assert_eq!((&made["sessions_ended"], &made["keys_deleted"]), (&json!(4), &json!(2)));
+    assert!(said.contains("2 key(s) have gone") && said.contains("ttls: kv 8760h, locks 1h\n"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

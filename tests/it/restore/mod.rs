@@ -3,6 +3,7 @@
 mod founding;
 mod promises;
 mod survivor;
+mod unfinished;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

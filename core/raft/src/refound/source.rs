@@ -7,7 +7,7 @@ use std::sync::Arc;
 use coracle_store::{Program, Store};
 use openraft::storage::RaftLogReader;
 
-use super::{failed, open_log};
+use super::{failed, open_log, unfinished};
 use crate::checkpoint::Position;
 use crate::disk::{Disk, SnapshotData};
 use crate::files::{self, Open};
@@ -71,7 +71,8 @@ async fn of_directory(
     program: fn() -> Box<dyn Program>,
 ) -> Result<(Arc<Disk>, State), StartError> {
     let old = Identity::read(from).map_err(StartError::Data)?;
-    let old = old.ok_or_else(|| failed(from, &"it has no IDENTITY: not a Coracle data directory"))?;
+    let foreign = || failed(from, &"it has no IDENTITY: not a Coracle data directory");
+    let old = old.ok_or_else(|| unfinished(from).unwrap_or_else(foreign))?;
     let mut log = open_log(from, &old)?;
     copy(&from.join("state"), &data.join("state")).map_err(|error| failed(data, &error))?;
 
