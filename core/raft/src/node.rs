@@ -190,6 +190,7 @@ pub enum SettingsError {
 
 /// A node's view of itself and its cluster; cheap.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an alarm of its own")]
 pub struct Status {
     pub id: NodeId,
     pub cluster: u128,
