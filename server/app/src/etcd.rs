@@ -95,3 +95,11 @@ pub async fn settle(app: &App, caller: &Caller, what: &Selection, is_local: bool
     let min_revision = is_local.then(|| Revision(app.etcd.told.load(Ordering::Acquire)));
     app.settle(caller, what, Freshness { stale: is_local, max_stale: None, min_revision }).await
 }
+
+/// The same for what an operator needs most when the cluster is broken: without a majority, what this node has will do.
+async fn settle_if_led(app: &App, caller: &Caller, what: &Selection) -> Result<(), Fault> {
+    if !app.is_cut_off() && app.node.unless_cut_off(settle(app, caller, what, false)).await.is_ok() {
+        return Ok(());
+    }
+    settle(app, &caller.clone().until(app.deadline()), what, true).await
+}

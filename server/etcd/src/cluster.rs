@@ -84,6 +84,6 @@ pub async fn move_leader(call: Call, request: MoveLeaderRequest) -> Answer<Bare>
         Err(fault) if matches!(fault.code, Code::NotCaughtUp | Code::MemberNotFound) => {
             Err(errors::etcd(FailedPrecondition, "bad leader transferee"))
         }
-        moved => moved.said().map(|_| Bare { header: call.header_now() }),
+        moved => moved.said().map(|_| Bare::default()),
     }
 }

@@ -6,7 +6,7 @@ use coracle_store::Principal;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, Codec, CompressionEncoding, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::server::{Grpc, StreamingService};
 use tonic::{Code, Status, Streaming};
 
@@ -27,7 +27,8 @@ pub async fn answer(
     let serving = method.ok_or_else(unknown).and_then(|method| {
         Ok((Call::admit(app, principal, method, Dialect::Protobuf, needs_leader)?, &method.run))
     });
-    let mut grpc = Grpc::new(Raw).max_decoding_message_size(MESSAGE_BYTES);
+    let mut grpc =
+        Grpc::new(Raw).accept_compressed(CompressionEncoding::Gzip).max_decoding_message_size(MESSAGE_BYTES);
     let response = grpc.streaming(Service(Some(serving), request.body().load.clone()), request).await;
     let failure =
         Status::from_header_map(response.headers()).map(|status| errors::http_status(status.code()));
@@ -58,7 +59,10 @@ impl StreamingService<Bytes> for Service {
                 Err(_) => Err(Status::deadline_exceeded("the request did not come in time")),
             };
             match run {
-                Run::Once(run) => Ok(stream::iter([Ok(run(call, one().await?).await?)]).boxed()),
+                Run::Once(run) => {
+                    let message = load.unpacked(&call.app, one().await?)?;
+                    Ok(stream::iter([Ok(run(call, message).await?)]).boxed())
+                }
                 Run::Answers(run) => run(call, one().await?).await,
                 Run::Both(run) => run(call, requests.inspect(move |_| load.clear()).boxed()),
             }

@@ -29,6 +29,12 @@ impl Load {
         *self.lock() = (0, None);
     }
 
+    /// A message that came compressed counts as what it has become.
+    pub fn unpacked(&self, app: &App, message: Bytes) -> Result<Bytes, Status> {
+        let more = message.len().saturating_sub(self.lock().0);
+        if more == 0 || self.add(app, more) { Ok(message) } else { Err(overloaded()) }
+    }
+
     /// False if there is no room for large bodies.
     fn add(&self, app: &App, more: usize) -> bool {
         let (bytes, taken_in) = &mut *self.lock();
@@ -39,6 +45,10 @@ impl Load {
     fn lock(&self) -> MutexGuard<'_, (usize, Option<TakenIn>)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn overloaded() -> Status {
+    errors::status(&Fault::new(Code::Overloaded, ""))
 }
 
 /// See the module.
@@ -70,7 +80,7 @@ impl Body for Intake {
             Some(Ok(frame)) if self.load.add(&self.app, frame.data_ref().map_or(0, Bytes::len)) => {
                 Some(Ok(frame))
             }
-            Some(Ok(_)) => Some(Err(errors::status(&Fault::new(Code::Overloaded, "")))),
+            Some(Ok(_)) => Some(Err(overloaded())),
             end => {
                 self.body = None;
                 end.map(|broken| broken.map_err(|error| Status::from_error(error.into())))

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use coracle_app::etcd::lease;
-use coracle_app::rest::Leave;
+use coracle_app::rest::{Leave, Woken};
 use coracle_store::etcd::LONGEST_TTL;
 use coracle_store::{Millis, SessionId};
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt, future, stream};
@@ -42,7 +42,7 @@ pub fn keep_alive(
     requests: impl Stream<Item = Answer<Lease>> + Send + 'static,
 ) -> Answer<impl Stream<Item = Answer<Granted>> + Send> {
     let (app, place) = (call.app.clone(), call.app.open_stream().said()?);
-    let call = std::sync::Arc::new(call);
+    let (needs_leader, call) = (call.needs_leader, std::sync::Arc::new(call));
     let renew = move |Lease { id }| {
         let call = call.clone();
         async move {
@@ -55,9 +55,15 @@ pub fn keep_alive(
         }
     };
     let stopping = async move {
-        app.drained().await;
-        drop(place);
-        Some(Err(Leave::Draining.into()).said())
+        let _place = place;
+        loop {
+            match app.rest(future::pending::<()>(), None).await {
+                Woken::Leave(why) if needs_leader || why == Leave::Draining => {
+                    return Some(Err(why.into()).said());
+                }
+                _ => {}
+            }
+        }
     };
     let answers = requests.map_ok(renew).try_buffered(AT_ONCE).map(Some).chain(stream::iter([None]));
     let both = stream::select(answers, stopping.into_stream());

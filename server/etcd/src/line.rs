@@ -83,6 +83,7 @@ pub async fn leader(call: Call, request: LineRequest) -> Answer<LeaderResponse> 
 
 pub async fn observe(call: Call, request: LineRequest) -> Answer<impl Stream<Item = Answer<LeaderResponse>>> {
     let observer = Observer::open(&call.app, &call.caller(), &request.name).await.said()?;
+    let observer = observer.with_leader(call.needs_leader);
     Ok(stream::try_unfold((call, observer), |(call, mut observer)| async move {
         let (first, revision) = observer.next(&call.caller()).await.said()?;
         Ok(Some((led(&call, &first, revision), (call, observer))))

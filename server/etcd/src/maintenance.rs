@@ -63,8 +63,8 @@ pub async fn alarm(call: Call, request: AlarmRequest) -> Answer<AlarmResponse> {
 }
 
 /// There is nothing to do: a checkpoint gives back its room by itself.
-pub async fn defragment(call: Call, _: Nothing) -> Answer<Bare> {
-    Ok(Bare { header: call.header_now() })
+pub async fn defragment(_: Call, _: Nothing) -> Answer<Bare> {
+    Ok(Bare::default())
 }
 
 pub async fn hash(call: Call, _: Nothing) -> Answer<HashResponse> {

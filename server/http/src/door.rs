@@ -3,6 +3,7 @@
 pub mod accept;
 mod account;
 pub mod activity;
+mod authority;
 pub mod edge;
 mod event_source;
 pub mod front;

@@ -90,7 +90,7 @@ pub async fn limits(call: Call) -> Answer {
 
 /// `GET /version`
 pub async fn version(call: Call) -> Answer {
-    call.query.done()?;
+    // Its query is not looked at: etcd's clients of version 2 send their usual one.
     let (version, etcd) = (env!("CARGO_PKG_VERSION").to_owned(), Some(coracle_app::etcd::VERSION.to_owned()));
     let body = api::Version { version, api: "v1".to_owned(), etcdserver: etcd.clone(), etcdcluster: etcd };
     Ok(respond::json(StatusCode::OK, cluster::status(&call.edge).revision, &body))

@@ -33,7 +33,7 @@ async fn both_ports_speak_grpc_under_any_name_and_json_under_their_own() {
         .refused(403, "cross_origin_denied")
         .await;
     assert_eq!(own.get("/health").expect(200).await.member("health"), "true");
-    assert_eq!(own.get("/version").expect(200).await.member("etcdserver"), "3.7.0");
+    assert_eq!(own.get("/version?quorum=false").expect(200).await.member("etcdserver"), "3.7.0");
     let metrics = own.get("/metrics").expect(200).await.text();
     assert!(metrics.contains(r#"route="/etcdserverpb.KV/Range",method="POST",status="400""#), "{metrics}");
 }

@@ -96,6 +96,21 @@ async fn a_stalled_node_takes_no_lock_from_the_call_that_was_repeated_elsewhere(
     has_keys(&other, "l/2", "l/3", 1).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_node_gives_a_snapshot_and_its_leases() {
+    let mut cluster = Cluster::start(3).await;
+    let http = cluster.nodes[0].http().clone();
+    v3(&http, "lease/grant", json!({"ID": 7, "TTL": 600})).await;
+    put(&http, "k", "v", 7).await;
+    has_keys(&http, "k", "l", 1).await;
+    cluster.nodes[1].kill9();
+    cluster.nodes[2].kill9();
+    let snapshot =
+        http.post("/v3/maintenance/snapshot", "{}").patience(4 * PATIENCE).expect(200).await.text();
+    assert!(snapshot.contains("blob") && !snapshot.contains("error"), "{snapshot}");
+    assert_eq!(v3(&http, "lease/leases", json!({})).await["leases"], json!([{"ID": "7"}]));
+}
+
 /// A follower answers a write before it has applied it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_shows_what_it_has_answered() {

@@ -11,7 +11,7 @@ use coracle_store::etcd::Keys;
 use coracle_store::{Change, Family, Key, Millis, Record, Revision, Selection, SessionId, Store, session};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{kv, settle};
+use super::{kv, settle_if_led};
 use crate::rest::Leave;
 use crate::{App, Caller, Fault};
 
@@ -29,7 +29,7 @@ pub struct Dump {
     pub ttls: BTreeMap<SessionId, Millis>,
 }
 
-/// A dump with all that was acknowledged before, and its place among the backups of this node.
+/// A dump with all that was acknowledged before, or without a majority all that this node has; and its place among the backups of this node.
 ///
 /// # Errors
 /// This node does not get to where it may look, or has no place for another.
@@ -38,7 +38,7 @@ pub async fn take(app: &App, caller: &Caller) -> Result<(Dump, OwnedSemaphorePer
         return Err(Leave::Draining.into());
     }
     let place = app.backups.place()?;
-    settle(app, caller, &Selection::Prefix(Vec::new()), false).await?;
+    settle_if_led(app, caller, &Selection::Prefix(Vec::new())).await?;
     for _ in 0..ATTEMPTS {
         if let Some(dump) = attempt(app).await {
             return Ok((dump, place));

@@ -7,7 +7,7 @@ use coracle_raft::node::{Circumstance, RenewError};
 use coracle_store::etcd::Ask;
 use coracle_store::{Family, Key, Millis, Revision, Selection, SessionId};
 
-use super::{ask, ready, settle};
+use super::{ask, ready, settle, settle_if_led};
 use crate::{App, Caller, Fault, draw_session};
 
 /// Sessions listed under one hold of the state's lock.
@@ -88,7 +88,7 @@ pub async fn read(
 /// # Errors
 /// Nobody could be asked in time.
 pub async fn all(app: &App, caller: &Caller) -> Result<Vec<SessionId>, Fault> {
-    settle(app, caller, &Selection::Prefix(vec![Family::SESSION.0]), false).await?;
+    settle_if_led(app, caller, &Selection::Prefix(vec![Family::SESSION.0])).await?;
     let mut ids = Vec::new();
     loop {
         let (before, last) = (ids.len(), ids.last().copied());

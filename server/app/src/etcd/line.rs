@@ -221,6 +221,12 @@ impl Observer {
         Ok(Self { app: app.clone(), oldest, watches, first: None, looks })
     }
 
+    /// As [`Watches::with_leader`].
+    #[must_use]
+    pub fn with_leader(self, leaves_when_cut_off: bool) -> Self {
+        Self { watches: self.watches.with_leader(leaves_when_cut_off), ..self }
+    }
+
     /// The next one, and the revision that shows it.
     ///
     /// # Errors

@@ -222,7 +222,7 @@ impl Connection {
             }
             async move { Ok::<_, Gone>(open.until_sent(service.answer(request, peer).await?, edge)) }
         });
-        let io = TokioIo::new(Watched::new(link.clone(), activity.clone()));
+        let io = TokioIo::new(Watched::new(link.clone(), activity.clone(), multiplexed));
         let mut connection = pin!(self.servers[usize::from(multiplexed)].serve_connection(io, handler));
         let (mut finishing, mut pause) = (false, Pause::default());
         let served = poll_fn(|context| {

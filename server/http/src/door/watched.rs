@@ -2,12 +2,13 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::door::accept::HEAD_BYTES;
 use crate::door::activity::Activity;
+use crate::door::authority::Mender;
 use crate::door::link::Link;
 use crate::door::{parting, unreadable};
 
@@ -17,6 +18,7 @@ pub struct Watched {
     activity: Arc<Activity>,
     /// What is written in place of hyper's own bare refusal of a head it could not read, and how far it has got.
     instead: Option<(Vec<u8>, usize)>,
+    mender: Option<Box<Mender>>,
 }
 
 /// The status where hyper refuses a head with an empty body; `None` for everything else it writes.
@@ -32,8 +34,17 @@ fn refusal(written: &[u8]) -> Option<u16> {
 }
 
 impl Watched {
-    pub fn new(link: Arc<Link>, activity: Arc<Activity>) -> Self {
-        Self { link, activity, instead: None }
+    pub fn new(link: Arc<Link>, activity: Arc<Activity>, multiplexed: bool) -> Self {
+        Self { link, activity, instead: None, mender: multiplexed.then(|| Box::new(Mender::new())) }
+    }
+
+    fn read(&self, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
+        let before = buf.filled().len();
+        let poll = Pin::new(&mut *self.link.stream()).poll_read(context, buf);
+        if poll.is_ready() {
+            self.activity.came(&buf.filled()[before..], HEAD_BYTES);
+        }
+        poll
     }
 
     /// Write the substitute for `written`, if there is one; `None` to write it as it is.
@@ -66,16 +77,25 @@ impl Watched {
 
 impl AsyncRead for Watched {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
+        self.mender.take_if(|mender| mender.is_done());
         let before = buf.filled().len();
-        let poll = Pin::new(&mut *self.link.stream()).poll_read(context, buf);
-        if poll.is_ready() {
-            self.activity.came(&buf.filled()[before..], HEAD_BYTES);
+        loop {
+            let Some(mender) = &mut self.mender else { return self.read(context, buf) };
+            buf.put_slice(mender.take(buf.remaining()).as_slice());
+            if buf.filled().len() > before {
+                return Poll::Ready(Ok(()));
+            }
+            ready!(self.read(context, buf))?;
+            match &mut self.mender {
+                Some(mender) if buf.filled().len() > before => mender.put(&buf.filled()[before..]),
+                _ => return Poll::Ready(Ok(())),
+            }
+            buf.set_filled(before);
         }
-        poll
     }
 }
 

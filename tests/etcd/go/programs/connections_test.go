@@ -6,12 +6,16 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"coracle/tests/etcd/nodes"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/encoding/gzip"
 )
 
 func TestWatchesResumeWithoutGapOrRepeat(t *testing.T) {
@@ -72,9 +76,17 @@ func TestWithoutALeader(t *testing.T) {
 	needsOne, patient := client.Watch(strict, "k", clientv3.WithRev(2)), client.Watch(ctx, "k", clientv3.WithRev(2))
 	equal(t, len(nodes.Next(t, "the put", needsOne).Events), 1)
 	equal(t, len(nodes.Next(t, "the put", patient).Events), 1)
+	renewals, err := pb.NewLeaseClient(client.ActiveConnection()).LeaseKeepAlive(strict)
+	must(t, err)
+	must(t, renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+	_, err = renewals.Recv()
+	must(t, err)
 
 	cluster.Leader().Kill()
 	followers[1].Kill()
+
+	_, err = renewals.Recv()
+	equal(t, rpctypes.Error(err), rpctypes.ErrNoLeader)
 
 	ended := nodes.Next(t, "the end of the watch", needsOne)
 	equal(t, ended.Err(), rpctypes.ErrNoLeader)
@@ -151,6 +163,27 @@ func TestHundredsOfStreamsOnOneConnection(t *testing.T) {
 			streams = streams[:100]
 			cluster.KillLeader()
 		}
+	}
+}
+
+// As the clients of etcd 3.4 and 3.5.0 name a server. The time-outs push that name out of the table of fields now and then.
+func TestOddAuthoritiesAndGzip(t *testing.T) {
+	t.Parallel()
+	address, ctx := nodes.Subject(t, 1, nil).Nodes[0].EtcdAddress, within(t)
+	for _, authority := range []string{"http://" + address, "#initially=[" + address + ";" + address + "]"} {
+		connection, err := grpc.NewClient(address, grpc.WithAuthority(authority), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		must(t, err)
+		kv := pb.NewKVClient(connection)
+		_, err = kv.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte(authority)}, grpc.UseCompressor(gzip.Name))
+		must(t, err)
+		for i := range 300 {
+			own, cancel := context.WithTimeout(ctx, 20*time.Second+time.Duration(i)*time.Millisecond)
+			got, err := kv.Range(own, &pb.RangeRequest{Key: []byte("k")})
+			cancel()
+			must(t, err)
+			equal(t, string(got.Kvs[0].Value), authority)
+		}
+		must(t, connection.Close())
 	}
 }
 

@@ -30,7 +30,6 @@ var wanted = []struct {
 	// Coracle says more.
 	{".*", "error", repeatsMessage, "clients of etcd up to 3.5 read `error`"},
 	{"GET /version ", "version|api", onlyOurs, "Coracle's own fields"},
-	{"Defragment", "header.*", onlyOurs, "every answer has its header"},
 	{"Range|Txn", `.*kvs\.\d+\.lease`, leaseOfKeysOnly, "keys_only keeps the lease, as etcd did up to 3.6"},
 	{"HashKV", "compact_revision", atTheCompactedRevision, "etcd answers with what it noted before the compaction"},
 	{"GET /health.*", "http.type", ours(`"application/json"`), "it is JSON"},

@@ -1,0 +1,225 @@
+//! ① An `:authority` that is none is overwritten on its way in, because the library of HTTP/2 resets every call that has one.
+//!
+//! Clients of gRPC send whatever they were told to dial: etcd's 3.4 a URL, its 3.5.0 `#initially=[…]`, others a list. It is the
+//! same for all calls of a connection, so one whose first request is sound is not looked at again.
+//!
+//! The new value takes the bytes of the old one, and is never longer when decoded. So this end's table of fields (RFC 7541)
+//! forgets nothing before the client's does, and all indices mean the same.
+
+use std::ops::Range;
+
+use httlib_huffman::DecoderSpeed;
+use http::uri::Authority;
+
+const PREFACE_BYTES: usize = 24;
+/// Longer ones end their connection.
+const FRAME_BYTES: usize = 16 * 1024;
+const HEADERS: u8 = 1;
+const PADDED: u8 = 0x08;
+const PRIORITY: u8 = 0x20;
+/// Of `:authority` in the static table.
+const INDEX: usize = 1;
+
+/// The bytes of one connection pass through it.
+pub struct Mender {
+    held: Vec<u8>,
+    /// So many may go on, also of those that have not come yet; `None`: all.
+    cleared: Option<usize>,
+    has_mended: bool,
+}
+
+impl Mender {
+    pub fn new() -> Self {
+        Self { held: Vec::new(), cleared: Some(PREFACE_BYTES), has_mended: false }
+    }
+
+    /// The next bytes from the client.
+    pub fn put(&mut self, bytes: &[u8]) {
+        self.held.extend_from_slice(bytes);
+        while let Some(start) = self.cleared
+            && let Some((head, rest)) =
+                self.held.get_mut(start..).and_then(<[u8]>::split_first_chunk_mut::<9>)
+        {
+            let length = head[..3].iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
+            let is_request = head[3] == HEADERS && length <= FRAME_BYTES;
+            if is_request {
+                let Some(payload) = rest.get_mut(..length) else { return };
+                let before = usize::from(head[4] & PADDED != 0) + 5 * usize::from(head[4] & PRIORITY != 0);
+                self.has_mended |= mend(payload, before).is_some();
+            }
+            self.cleared = (self.has_mended || !is_request).then_some(start + 9 + length);
+        }
+    }
+
+    /// What may go on, up to so many bytes.
+    pub fn take(&mut self, most: usize) -> std::vec::Drain<'_, u8> {
+        let count = self.cleared.unwrap_or(most).min(most).min(self.held.len());
+        self.cleared = self.cleared.map(|cleared| cleared - count);
+        self.held.drain(..count)
+    }
+
+    /// It has nothing more to do on this connection.
+    pub fn is_done(&self) -> bool {
+        self.cleared.is_none() && self.held.is_empty()
+    }
+}
+
+/// Overwrite the authority among the fields from `at` on, if it is spelt out there and is none.
+fn mend(block: &mut [u8], at: usize) -> Option<()> {
+    let mut fields = Fields { block, at };
+    let value = loop {
+        let (bits, is_literal) = match fields.block.get(fields.at)?.leading_zeros() {
+            0 => (7, false),
+            1 => (6, true),
+            2 => (5, false),
+            _ => (4, true),
+        };
+        let index = fields.number(bits)?;
+        if is_literal {
+            let name = if index == 0 { Some(fields.string()?) } else { None };
+            let value = fields.string()?;
+            if index == INDEX
+                || name.and_then(|name| fields.text(&name)).is_some_and(|it| it == b":authority")
+            {
+                break value;
+            }
+        }
+    };
+    let text = fields.text(&value)?;
+    if Authority::try_from(&text[..]).is_ok() || !(1..=text.len()).contains(&value.bytes.len()) {
+        return None;
+    }
+    block[value.head] &= 0x7f;
+    block[value.bytes].fill(b'x');
+    Some(())
+}
+
+struct Fields<'a> {
+    block: &'a [u8],
+    at: usize,
+}
+
+/// Where a name or a value lies.
+struct Literal {
+    /// The first bit of this byte says whether it is in Huffman's code.
+    head: usize,
+    bytes: Range<usize>,
+}
+
+impl Fields<'_> {
+    fn byte(&mut self) -> Option<usize> {
+        self.at += 1;
+        self.block.get(self.at - 1).copied().map(usize::from)
+    }
+
+    /// One that begins in the last bits of a byte.
+    fn number(&mut self, bits: u32) -> Option<usize> {
+        let full = (1 << bits) - 1;
+        let mut number = self.byte()? & full;
+        if number < full {
+            return Some(number);
+        }
+        for shift in [0, 7, 14] {
+            let byte = self.byte()?;
+            number += (byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(number);
+            }
+        }
+        None
+    }
+
+    fn string(&mut self) -> Option<Literal> {
+        let (head, length) = (self.at, self.number(7)?);
+        self.at += length;
+        (self.at <= self.block.len()).then(|| Literal { head, bytes: self.at - length..self.at })
+    }
+
+    fn text(&self, literal: &Literal) -> Option<Vec<u8>> {
+        let bytes = &self.block[literal.bytes.clone()];
+        if self.block[literal.head] < 0x80 {
+            return Some(bytes.to_vec());
+        }
+        let mut text = Vec::new();
+        httlib_huffman::decode(bytes, &mut text, DecoderSpeed::FiveBits).ok().map(|()| text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+        let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+        [&length[1..], &[kind, flags, 0, 0, 0, 1], payload].concat()
+    }
+
+    fn string(bytes: &[u8], flag: u8) -> Vec<u8> {
+        [&[flag | u8::try_from(bytes.len()).unwrap()], bytes].concat()
+    }
+
+    fn coded(text: &str) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        httlib_huffman::encode(text.as_bytes(), &mut bytes).unwrap();
+        bytes
+    }
+
+    /// Two requests: as Go's library writes them, and as that of C does. What looks like one between them is data.
+    fn connection(value: &[u8], data: &[u8]) -> Vec<u8> {
+        let go = [b"\x3f\xe1\x1f\x83\x86\x44\x02/a\x41", value].concat();
+        let c = [b"\x00\0\0\0\0\x10\x40", &string(b":authority", 0)[..], value].concat();
+        let data = frame(0, 0, &frame(HEADERS, 0, &[b"\x41", data].concat()));
+        [
+            vec![b'P'; 24],
+            frame(4, 0, &[]),
+            frame(HEADERS, 4, &go),
+            data,
+            frame(HEADERS, PADDED | PRIORITY, &c),
+        ]
+        .concat()
+    }
+
+    fn through(bytes: &[u8], dice: &mut StdRng) -> (Vec<u8>, Mender) {
+        let (mut mender, mut out) = (Mender::new(), Vec::new());
+        for piece in bytes.chunks(dice.random_range(1..40)) {
+            mender.put(piece);
+            out.extend(mender.take(dice.random_range(1..40)));
+        }
+        out.extend(mender.take(usize::MAX));
+        (out, mender)
+    }
+
+    #[test]
+    fn only_what_is_no_authority_is_overwritten_however_the_bytes_come() {
+        let dice = &mut StdRng::seed_from_u64(1);
+        for _ in 0..200 {
+            for text in ["http://127.0.0.1:2379", "#initially=[127.0.0.1:2379;127.0.0.1:22379]", "a:1,b:2"] {
+                for (bytes, flag) in [(text.into(), 0), (coded(text), 0x80)] {
+                    let (old, new) = (string(&bytes, flag), string(&vec![b'x'; bytes.len()], 0));
+                    assert_eq!(through(&connection(&old, &old), dice).0, connection(&new, &old), "{text}");
+                }
+            }
+            for sound in [string(b"etcd:2379", 0), string(&coded("[::1]:2379"), 0x80)] {
+                let (out, mender) = through(&connection(&sound, &sound), dice);
+                assert!(out == connection(&sound, &sound) && mender.is_done());
+            }
+        }
+    }
+
+    #[test]
+    fn of_any_bytes_none_is_lost_or_added() {
+        let (dice, value) = (&mut StdRng::seed_from_u64(2), string(&coded("http://a:1"), 0x80));
+        for _ in 0..20_000 {
+            let mut bytes = connection(&value, &value);
+            for _ in 0..dice.random_range(1..6) {
+                let at = dice.random_range(24..bytes.len());
+                bytes[at] = dice.random();
+            }
+            let (out, mender) = through(&bytes, dice);
+            assert_eq!(out.len() + mender.held.len(), bytes.len());
+        }
+    }
+}
