@@ -88,17 +88,17 @@ pub async fn wait(
     };
     // As Go prints it.
     let sign = if lease.0.cast_signed() < 0 { "-" } else { "" };
-    let own = format!("/{sign}{:x}", lease.0.cast_signed().unsigned_abs());
-    let key = Key::new(Family::KV, name).within(&[own.as_bytes()]);
-    let asker = Asker { claim: ClaimId::UNNAMED, request: Some(world::random()) };
+    let ending = format!("/{sign}{:x}", lease.0.cast_signed().unsigned_abs());
+    let key = Key::new(Family::KV, name).within(&[ending.as_bytes()]);
+    let own = Asker { claim: ClaimId::UNNAMED, request: Some(world::random()) };
     let stake = Stake::key(Some(lease), key.clone());
     let delete = Transaction::of(Step::Delete(Keys::One(key.clone()), false));
-    let undo = |steps| Some(Undo::Etcd(asker, stake.clone(), steps));
+    let undo = |steps| Some(Undo::Etcd(own, stake.clone(), steps));
     let abandon = (Abandon, delete.clone());
     let mut withdrawal = Withdrawal::new(app, caller.unconditional(), undo(vec![abandon.clone()]));
 
     let operation = Some(Operation::Etcd(entry(&key, value, lease).into()));
-    let claiming = Claiming { step: Ask, asker, stakes: vec![stake.clone()], operation };
+    let claiming = Claiming { step: Ask, asker: own, stakes: vec![stake.clone()], operation };
     let reply = propose(app, caller, Action::Claim(claiming.into())).await?;
     let Done { outcome, revision: asked, .. } = Done::of(reply).inspect_err(|_| withdrawal.settle())?;
     let Outcome::Etcd(done) = outcome else { return Err(Fault::odd(&outcome)) };
@@ -106,8 +106,8 @@ pub async fn wait(
         Some((_, Stepped::Range(found))) => found.items.first().map_or(asked, |(_, it)| it.create_revision),
         _ => asked,
     };
-    let than = Target::Created(created.0.cast_signed() - 1);
-    let compares = vec![Compare { keys: line(name), is: Comparison::Greater, than }];
+    let no_older = Target::Created(created.0.cast_signed() - 1);
+    let compares = vec![Compare { keys: line(name), is: Comparison::Greater, than: no_older }];
     let unless_first = Transaction { compares, then: Vec::new(), otherwise: delete.then };
     withdrawal.arm(undo(vec![(Withdraw, unless_first), abandon]));
 

@@ -113,7 +113,7 @@ fn a_generation_goes_back_from_a_caller_that_is_not_answered() {
                 let terms = Terms { max: 1, visibility: None, bound: false, at_most_once: false, node: None };
                 let receive =
                     queue::receive(&app, ann(&app), patience, name.as_str().into(), terms, Vec::new());
-                let is_gone = is_given_up(polls, async { awaited(receive.await?).await }).await?;
+                let is_gone = is_given_up(polls, Box::pin(async { awaited(receive.await?).await })).await?;
                 let statistics = app.one(&QUEUE, &name).await?.shown.expect("it is there").statistics;
                 assert_eq!(statistics.in_flight, u64::from(!is_gone), "after {polls} polls");
             }
