@@ -4,6 +4,7 @@ pub mod accept;
 mod account;
 pub mod activity;
 mod authority;
+mod cork;
 pub mod edge;
 mod event_source;
 pub mod front;

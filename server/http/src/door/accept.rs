@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::ask::call::Peer;
 use crate::door::activity::{Open, Order, Sweep};
+use crate::door::cork::Cork;
 use crate::door::edge::Edge;
 use crate::door::front::{Ambiguous, Service};
 use crate::door::link::{Gone, Link, Pause};
@@ -222,7 +223,8 @@ impl Connection {
             }
             async move { Ok::<_, Gone>(open.until_sent(service.answer(request, peer).await?, edge)) }
         });
-        let io = TokioIo::new(Watched::new(link.clone(), activity.clone(), multiplexed));
+        let cork = multiplexed.then(Arc::<Cork>::default);
+        let io = TokioIo::new(Watched::new(link.clone(), activity.clone(), cork.clone()));
         let mut connection = pin!(self.servers[usize::from(multiplexed)].serve_connection(io, handler));
         let (mut finishing, mut pause) = (false, Pause::default());
         let served = poll_fn(|context| {
@@ -235,7 +237,13 @@ impl Connection {
                 }
                 Order::Close => return Poll::Ready(Ok(())),
             }
-            match connection.as_mut().poll(context) {
+            let polled = connection.as_mut().poll(context);
+            if let Some(cork) = &cork
+                && let Poll::Ready(Err(error)) = cork.poll_send(context, link, &activity)
+            {
+                return Poll::Ready(Err(error.into()));
+            }
+            match polled {
                 Poll::Pending => link.poll_closed(context, &mut pause).map(Ok),
                 ended @ Poll::Ready(_) => ended,
             }

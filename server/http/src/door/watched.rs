@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::door::accept::HEAD_BYTES;
 use crate::door::activity::Activity;
 use crate::door::authority::Mender;
+use crate::door::cork::Cork;
 use crate::door::link::Link;
 use crate::door::{parting, unreadable};
 
@@ -18,7 +19,9 @@ pub struct Watched {
     activity: Arc<Activity>,
     /// What is written in place of hyper's own bare refusal of a head it could not read, and how far it has got.
     instead: Option<(Vec<u8>, usize)>,
+    /// These two only with HTTP/2.
     mender: Option<Box<Mender>>,
+    cork: Option<Arc<Cork>>,
 }
 
 /// The status where hyper refuses a head with an empty body; `None` for everything else it writes.
@@ -34,8 +37,8 @@ fn refusal(written: &[u8]) -> Option<u16> {
 }
 
 impl Watched {
-    pub fn new(link: Arc<Link>, activity: Arc<Activity>, multiplexed: bool) -> Self {
-        Self { link, activity, instead: None, mender: multiplexed.then(|| Box::new(Mender::new())) }
+    pub fn new(link: Arc<Link>, activity: Arc<Activity>, cork: Option<Arc<Cork>>) -> Self {
+        Self { link, activity, instead: None, mender: cork.is_some().then(|| Box::new(Mender::new())), cork }
     }
 
     fn read(&self, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
@@ -45,6 +48,11 @@ impl Watched {
             self.activity.came(&buf.filled()[before..], HEAD_BYTES);
         }
         poll
+    }
+
+    fn poll_uncork(&self, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        let Some(cork) = &self.cork else { return Poll::Ready(Ok(())) };
+        cork.poll_send(context, &self.link, &self.activity)
     }
 
     /// Write the substitute for `written`, if there is one; `None` to write it as it is.
@@ -105,6 +113,9 @@ impl AsyncWrite for Watched {
         context: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<std::io::Result<usize>> {
+        if self.cork.is_some() {
+            return self.poll_write_vectored(context, &[std::io::IoSlice::new(buf)]);
+        }
         if let Some(poll) = self.substitute(context, buf) {
             return poll;
         }
@@ -118,7 +129,12 @@ impl AsyncWrite for Watched {
         context: &mut Context<'_>,
         bufs: &[std::io::IoSlice<'_>],
     ) -> Poll<std::io::Result<usize>> {
-        if let Some(first) = bufs.iter().find(|buf| !buf.is_empty())
+        if let Some(cork) = &self.cork {
+            if let Some(count) = cork.hold(bufs) {
+                return Poll::Ready(Ok(count));
+            }
+            ready!(self.poll_uncork(context))?;
+        } else if let Some(first) = bufs.iter().find(|buf| !buf.is_empty())
             && let Some(poll) = self.substitute(context, first)
         {
             return poll;
@@ -133,10 +149,14 @@ impl AsyncWrite for Watched {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        if self.cork.as_ref().is_some_and(|cork| !cork.is_empty()) {
+            return Poll::Ready(Ok(()));
+        }
         Pin::new(&mut *self.link.stream()).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        ready!(self.poll_uncork(context))?;
         Pin::new(&mut *self.link.stream()).poll_shutdown(context)
     }
 }
