@@ -277,8 +277,8 @@ async fn wrong_parameters(
         let told = asked_alone(address, method, &unknown).await;
         let problem: Value = serde_json::from_str(&told).unwrap_or_default();
         let is_told = problem["code"] == "unknown_parameter";
-        // The rest of a HEAD is not to be seen.
-        if method != "HEAD" && with.is_empty() && !is_told {
+        // The rest of a HEAD is not to be seen. `/version` is etcd's too, whose clients send it any query.
+        if method != "HEAD" && path != "/version" && with.is_empty() && !is_told {
             wrong.push(format!("{method} {}: {told}", unknown.target));
         }
         known.extend(
