@@ -24,6 +24,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("api", &[]),
     ("tls", &[]),
     ("etcd-file", &[]),
+    ("core/no-histograms", &[]),
     ("core/store", &[]),
     ("core/raft", &["coracle-store", "coracle-tls"]),
     ("recipes", &["coracle-store"]),
