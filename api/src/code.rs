@@ -167,6 +167,8 @@ codes! {
     DiskFull "disk_full" 507 AfterChange None "The disk is full";
     SetByFlags "set_by_flags" 409 AfterChange None "All voters are started with another value";
     ClaimEnded "claim_ended" 410 AfterReread None "The claim is over";
+    TokenNotFound "token_not_found" 404 AfterChange None "The token does not exist";
+    LimitReached "limit_reached" 429 AfterChange None "The caller has as much as its roles allow";
 }
 
 impl fmt::Display for Code {
@@ -289,6 +291,8 @@ reply_forgotten 410 after_reread unknown
 disk_full 507 after_change none
 set_by_flags 409 after_change none
 claim_ended 410 after_reread none
+token_not_found 404 after_change none
+limit_reached 429 after_change none
 ";
 
     #[test]

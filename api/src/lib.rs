@@ -7,6 +7,7 @@
 //! - No type here depends on the store or on Raft: this crate is the border between inside and outside.
 
 mod amount;
+pub mod auth;
 mod barrier;
 mod cluster;
 mod code;

@@ -4,7 +4,7 @@
 //! `Outcome` and `Refusal`, and six functions: `apply` (one operation), `released` (sessions ended: grant to whoever
 //! is next), `due` (one of its [`timer`]s has run out), `drains` (does an operation only give back?), `describe` (an
 //! event, for people) and `selection` (what to watch for one object). To add one, write its file and add one line to
-//! the list at [`recipes`].
+//! the list at [`recipes`], and say in [`rights`] what its operations need.
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -22,6 +22,7 @@ mod line;
 pub mod lock;
 mod names;
 pub mod queue;
+pub mod rights;
 pub mod semaphore;
 pub mod service;
 pub mod stored;
@@ -32,6 +33,7 @@ pub mod v2;
 
 use std::sync::Arc;
 
+use coracle_store::access::{Judge, Need};
 use coracle_store::command::{Comparison, Condition as StoreCondition};
 use coracle_store::{
     Cause, Event, Family, Key, Principal, Record, Refusal as StoreRefusal, Revision, Selection, SessionId,
@@ -129,9 +131,21 @@ macro_rules! recipes {
             match family {
                 Family::KV => "kv",
                 Family::SESSION => "sessions",
+                Family::ACCESS => "auth",
+                Family::CLUSTER => "cluster",
+                rights::SUBSCRIPTIONS => "subscriptions",
                 timer::FAMILY => "timers",
                 $($module::FAMILY => $module::NAME,)*
                 _ => "other",
+            }
+        }
+
+        /// The family of a recipe by that word.
+        #[must_use]
+        pub fn family(word: &str) -> Option<Family> {
+            match word {
+                $($module::NAME => Some($module::FAMILY),)*
+                _ => None,
             }
         }
 
@@ -165,6 +179,12 @@ recipes! {
     9 Group group;
     10 Fence fence;
     11 V2 v2;
+}
+
+/// What to watch for the objects of a family whose names begin so.
+#[must_use]
+pub fn selection_under(family: Family, prefix: &str) -> Selection {
+    Selection::Prefix([&[family.0], &*names::open(prefix)].concat())
 }
 
 /// An operation of one recipe, and what it can come to.
@@ -278,7 +298,19 @@ impl coracle_store::Program for Recipes {
     fn apply(&self, txn: &mut Txn<'_>, who: &Principal, operation: &[u8]) -> Result<Vec<u8>, StoreRefusal> {
         let operation = minicbor::decode(operation).map_err(|_| StoreRefusal::Malformed)?;
         epoch::check(txn.view(), &operation)?;
-        apply(txn, who, operation).map(encoded)
+        apply(txn, who, operation).map(encoded).map_err(|refusal| rights::discreet(txn.view(), who, refusal))
+    }
+
+    fn judge(&self, judge: Judge<'_>, operation: &[u8]) -> Result<(), StoreRefusal> {
+        rights::operation(judge, &minicbor::decode(operation).map_err(|_| StoreRefusal::Malformed)?)
+    }
+
+    fn judge_condition(&self, judge: Judge<'_>, condition: &[u8]) -> Result<(), StoreRefusal> {
+        rights::condition(judge, &minicbor::decode(condition).map_err(|_| StoreRefusal::Malformed)?)
+    }
+
+    fn holding(&self, key: &Key) -> Need {
+        rights::holding(key)
     }
 
     fn check(&self, view: View<'_>, condition: &[u8]) -> Result<(), StoreRefusal> {

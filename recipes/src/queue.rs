@@ -75,6 +75,7 @@ pub use operation::{
 pub use outcome::{Death, Delivered, Delivery, Ordinal, Outcome, Refusal, Sent};
 pub use pages::{Messages, messages, positions};
 pub use progress::{Own, Progress, broadcast, items, own, progress, slot_of, watched_own, watched_releases};
+pub(crate) use redrive::dead_letters;
 pub use state::{Role, Terms};
 
 /// As in the URL.
@@ -139,7 +140,11 @@ pub fn list(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> 
     names::list(view, FAMILY, prefix, after, limit)
 }
 
-pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    who: &Principal,
+    operation: Operation,
+) -> Result<Outcome, StoreRefusal> {
     match operation {
         Operation::Send(wanted) => send::send(txn, wanted),
         Operation::Receive(wanted) => receive::receive(txn, wanted),
@@ -151,7 +156,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
         Operation::Remove(queue, id) => admin::remove(txn, &queue, id),
         Operation::Purge(queue, until, in_flight) => admin::purge(txn, &queue, until, in_flight),
         Operation::Redrive(queue, to, limit, after) => {
-            redrive::redrive(txn, &queue, to.as_deref(), limit, after)
+            redrive::redrive(txn, who, &queue, to.as_deref(), limit, after)
         }
         Operation::Configure(queue, config) => admin::configure(txn, &queue, config),
         Operation::Pause(queue, paused) => admin::pause(txn, &queue, paused),

@@ -57,7 +57,7 @@ pub use read::{
 };
 use retention::Came;
 pub use retention::{Overflow, PER_KEY, Retention};
-pub use subject::{covers, is_pattern, is_subject, is_topic};
+pub use subject::{covers, is_pattern, is_subject, is_topic, stem};
 use subscriber::Part;
 pub use subscription::{
     DELIVERIES, IN_FLIGHT_MAX, Mode, Name, Pending, SUBSCRIPTIONS, Settings, Start, Subscription,

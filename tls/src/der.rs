@@ -68,6 +68,14 @@ impl<'a> Facts<'a> {
         str::from_utf8(name).ok().filter(|_| matches!(tag, UTF8 | PRINTABLE | IA5))
     }
 
+    /// Its alternative names that are text: hosts, e-mail addresses and URIs.
+    pub fn alternative_names(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        const TEXTS: [u8; 3] = [0x81, 0x82, 0x86];
+        let names = value(self.extensions, ALTERNATIVE_NAMES).and_then(|(_, names)| sequence(names));
+        let texts = elements(names.unwrap_or_default()).filter(|(tag, _)| TEXTS.contains(tag));
+        texts.filter_map(|(_, name)| str::from_utf8(name).ok())
+    }
+
     pub(crate) fn has_alternative_names(&self) -> bool {
         value(self.extensions, ALTERNATIVE_NAMES).is_some()
     }

@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use coracle_store::{Change, Revision, Selection, SessionId, WatcherId, Watchers};
+use coracle_store::{Change, Revision, Selection, SessionId, WatcherId, Watchers, access};
 use futures::task::AtomicWaker;
+use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
 
 /// Everybody who waits for changes on this node.
 #[derive(Default)]
@@ -18,6 +20,8 @@ pub struct Hub {
     /// See [`Watch::unsure_up_to`].
     unsure: AtomicU64,
     inner: Mutex<Inner>,
+    /// Told when somebody may do less than before.
+    access: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -41,6 +45,13 @@ impl Slot {
     }
 }
 
+impl crate::Node {
+    /// Ready at the next change of roles, users or tokens after this call.
+    pub fn access_changed(&self) -> OwnedNotified {
+        self.0.shared.hub.access.clone().notified_owned()
+    }
+}
+
 impl Hub {
     /// Register an interest.
     #[must_use]
@@ -54,7 +65,10 @@ impl Hub {
     }
 
     /// Tell everybody whom these changes concern. In revision order, after the state shows them.
-    pub fn publish<'a>(&self, changes: impl Iterator<Item = &'a Arc<Change>>) {
+    pub fn publish<'a>(&self, changes: impl Iterator<Item = &'a Arc<Change>> + Clone) {
+        if changes.clone().flat_map(|change| &change.events).any(access::may_take_away) {
+            self.access.notify_waiters();
+        }
         if self.watchers() == 0 {
             return;
         }
@@ -85,6 +99,7 @@ impl Hub {
 
     /// The state was replaced as a whole (a snapshot was installed): wake everybody.
     pub fn publish_all(&self, revision: Revision) {
+        self.access.notify_waiters();
         self.unsure.fetch_max(revision.0, Ordering::AcqRel);
         let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         inner.slots.values().for_each(|slot| slot.tell(revision));

@@ -1,7 +1,8 @@
-//! ⑤ Applying an entry: log time, the remembered reply, the guards, the action, the reply.
+//! ⑤ Applying an entry: log time, the rights, the remembered reply, the guards, the action, the reply.
 
 use std::sync::Arc;
 
+use crate::access::{Denial, Judge};
 use crate::claim::{self, ClaimId, Step};
 use crate::command::{Action, Command, Comparison, Condition, Operation, Principal, Transaction};
 use crate::ids::{Key, Timestamp};
@@ -23,11 +24,16 @@ impl Store {
         state.replies.pass(state.level, before, state.now, state.settings.quota_bytes);
         let revision = state.revision;
         let refused = |refusal| Reply { revision, replayed: false, result: Err(refusal) };
-        let Ok((Command { principal, idempotency, guards, action }, trace)) = Command::decode_traced(command)
+        let Ok((Command { principal, idempotency, mut guards, action }, trace)) =
+            Command::decode_traced(command)
         else {
             return refused(Refusal::Malformed);
         };
         state.trace = trace;
+        let action = match judged(state, &**program, &principal, &mut guards, action) {
+            Ok(action) => action,
+            Err(refusal) => return refused(refusal),
+        };
         if let Some(asked) = &idempotency {
             if let Err(refusal) = bounded("idempotency_key", asked.key.len(), 1..=IDEMPOTENCY_KEY_BYTES) {
                 return refused(refusal);
@@ -57,6 +63,26 @@ impl Store {
         }
         reply
     }
+}
+
+/// The action, if it is the principal's to ask for. That comes first: a remembered reply shows what it may see no more.
+fn judged(
+    state: &State,
+    program: &dyn Program,
+    who: &Principal,
+    guards: &mut [Condition],
+    mut action: Action,
+) -> Result<Action, Refusal> {
+    match action {
+        Action::TakeBack(action) if state.level >= Level::SIX => return Ok(*action),
+        _ if !state.policy.is_closed() => return Ok(action),
+        _ => {}
+    }
+    let rights = state.policy.rights(who, state.now).ok_or(Denial::Stranger)?;
+    if !rights.is_admin() {
+        Judge::new(View::of(state), program, who, rights).command(guards, &mut action)?;
+    }
+    Ok(action)
 }
 
 fn run(
@@ -148,8 +174,14 @@ impl Entry<'_> {
                 Ok(Outcome::None)
             }
             Action::Etcd(ask) if self.txn.state.level >= Level::FIVE => self.ask(ask),
+            Action::Access(changes) if self.txn.state.level >= Level::SIX => {
+                self.txn.change_access(self.who, changes)?;
+                Ok(Outcome::None)
+            }
             // Below its level it is what it is to a build that does not know it.
-            Action::Claim(_) | Action::Etcd(_) => Err(Refusal::Malformed),
+            Action::Claim(_) | Action::Etcd(_) | Action::Access(_) | Action::TakeBack(_) => {
+                Err(Refusal::Malformed)
+            }
             Action::Advance => {
                 self.stall();
                 self.program.advance(&mut self.txn);

@@ -85,6 +85,11 @@ impl Stake {
     pub fn session(id: SessionId) -> Self {
         Self::key(None, session::key(id))
     }
+
+    /// The session that has it, or that it is.
+    pub(crate) fn of_session(&self) -> Option<SessionId> {
+        self.session.or_else(|| session::id_of(&self.key))
+    }
 }
 
 /// What a request does to its claim.

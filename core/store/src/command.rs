@@ -8,6 +8,7 @@ use std::sync::Arc;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
+use crate::access;
 use crate::claim::Claiming;
 use crate::etcd;
 use crate::ids::{Key, Millis, Revision, SessionId, Value};
@@ -18,7 +19,7 @@ use crate::trace::Trace;
 /// Format version written before each encoded command.
 pub const FORMAT: u8 = 1;
 
-/// Who asks. Every request carries one from the first day; `anonymous` until users and roles exist.
+/// Who asks. See [`crate::access`] for the names there are.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Principal(pub Arc<str>);
 
@@ -104,6 +105,12 @@ pub enum Action {
     /// What a program of etcd asks. From level 5 on.
     #[n(10)]
     Etcd(#[n(0)] etcd::Ask),
+    /// From level 6 on.
+    #[n(11)]
+    Access(#[n(0)] Vec<access::Change>),
+    /// A node takes back what a caller has left, whatever that one may do by now. From level 6 on.
+    #[n(12)]
+    TakeBack(#[n(0)] Box<Action>),
 }
 
 /// One session to expire or to doubt, as the leader last saw it.

@@ -232,6 +232,7 @@ fn is_final(refusal: &Refusal) -> bool {
         | Refusal::Compacted(_)
         | Refusal::FutureRevision(_)
         | Refusal::LongAnswer(_)
+        | Refusal::Denied(_)
         | Refusal::Program(_) => false,
     }
 }

@@ -82,7 +82,7 @@ impl std::str::FromStr for SessionId {
 /// One address space of the store. Every stored key begins with the byte of its family, so that the keys of
 /// one family cannot be named from another: a raw key-value write cannot reach the state of a recipe.
 ///
-/// The store owns [`Family::KV`] and [`Family::SESSION`]; a [`crate::Program`] owns the others it declares.
+/// The store owns those that are named here; a [`crate::Program`] owns the other small letters that it declares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Family(pub u8);
 
@@ -91,6 +91,12 @@ impl Family {
     pub const KV: Family = Family(b'k');
     /// Session records, one key per session: its eight bytes, big endian.
     pub const SESSION: Family = Family(b's');
+    /// Roles, users and tokens.
+    pub const ACCESS: Family = Family(b'u');
+    /// Only in rules: settings, history and figures.
+    pub const CLUSTER: Family = Family(b'z');
+    /// Only in rules: each family.
+    pub const ANY: Family = Family(b'*');
 }
 
 /// A key: the family byte, then the name (any bytes, 1..=512 of them in the KV family). Cheap to clone.

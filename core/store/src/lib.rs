@@ -6,6 +6,7 @@
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
+pub mod access;
 mod apply;
 pub mod checkpoint;
 mod chunk;

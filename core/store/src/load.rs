@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::access::Policy;
 use crate::checkpoint::{Head, KeptRow, Table, split_reply_key};
 use crate::chunk;
 use crate::claim::{self, Claims};
@@ -156,6 +157,7 @@ impl Loader {
             }
             state.sessions.replaced(key, None, Some(record));
         }
+        state.policy = Policy::of(&state.keys);
         for chunk in self.chunks {
             let (Some(first), Some(last)) = (chunk.first(), chunk.last()) else { continue };
             state.unsaved.chunks.push_back((first.revision, last.revision));

@@ -181,7 +181,7 @@ pub(crate) fn appended(directory: &Key, revision: Revision) -> Key {
     Key::new(directory.family(), &[directory.name(), format!("/{:020}", revision.0).as_bytes()].concat())
 }
 
-fn check_precondition(
+pub(crate) fn check_precondition(
     key: &Key,
     precondition: Precondition,
     current: Option<&Arc<Record>>,

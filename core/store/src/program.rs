@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::access::{Judge, Need};
 use crate::command::Principal;
 use crate::ids::{Key, Timestamp};
 use crate::record::{Cause, Record};
@@ -25,6 +26,30 @@ pub trait Program: Send + Sync + 'static {
     /// # Errors
     /// The refusal that says why not.
     fn check(&self, view: View<'_>, condition: &[u8]) -> Result<(), Refusal>;
+
+    /// Say what an operation needs, to a judge of somebody who is no administrator.
+    ///
+    /// # Errors
+    /// What the judge refuses.
+    fn judge(&self, judge: Judge<'_>, operation: &[u8]) -> Result<(), Refusal> {
+        let _ = operation;
+        judge.need(Need::everything())
+    }
+
+    /// The same for a condition.
+    ///
+    /// # Errors
+    /// What the judge refuses.
+    fn judge_condition(&self, judge: Judge<'_>, condition: &[u8]) -> Result<(), Refusal> {
+        let _ = condition;
+        judge.need(Need::everything())
+    }
+
+    /// What it takes to go on holding a key of the program that hangs on a session.
+    fn holding(&self, key: &Key) -> Need {
+        let _ = key;
+        Need::everything()
+    }
 
     /// Sessions ended in this entry, and the store has removed all their keys in the program's families, of all of
     /// the ending sessions at once, so that nothing is ever granted to a session that dies in the same entry.

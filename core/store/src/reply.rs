@@ -5,6 +5,7 @@ use std::fmt;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
+use crate::access::Denial;
 use crate::epoch::Epoch;
 use crate::etcd::Transacted;
 use crate::ids::{Key, Revision, SessionId, Timestamp};
@@ -165,6 +166,8 @@ pub enum Refusal {
     /// Its answer would have more bytes than this.
     #[n(20)]
     LongAnswer(#[n(0)] u64),
+    #[n(21)]
+    Denied(#[n(0)] Box<Denial>),
 }
 
 impl fmt::Display for Refusal {
@@ -194,6 +197,7 @@ impl fmt::Display for Refusal {
             Self::Compacted(oldest) => write!(f, "compacted oldest={oldest}"),
             Self::FutureRevision(newest) => write!(f, "future revision newest={newest}"),
             Self::LongAnswer(limit) => write!(f, "answer too long limit={limit}"),
+            Self::Denied(denial) => write!(f, "denied why={denial:?}"),
             Self::ClaimEnded => write!(f, "claim ended"),
             Self::EpochChanged(epoch) => write!(f, "of before a restore epoch={epoch}"),
             Self::TooManyKeys(limit) => write!(f, "too many keys to remove in one entry limit={limit}"),

@@ -128,6 +128,8 @@ pub(crate) struct Sessions {
     attached: BTreeMap<SessionId, BTreeSet<Key>>,
     /// Those that can stall, by when they will have.
     stalling: BTreeSet<(Timestamp, SessionId)>,
+    /// How many each user and token has.
+    owned: BTreeMap<Principal, u64>,
 }
 
 impl Sessions {
@@ -142,6 +144,10 @@ impl Sessions {
     /// The living sessions with greater ids, in their order.
     pub fn after(&self, id: SessionId) -> impl DoubleEndedIterator<Item = &Arc<Session>> + use<'_> {
         self.living.range((Bound::Excluded(id), Bound::Unbounded)).map(|(_, session)| session)
+    }
+
+    pub fn of(&self, owner: &Principal) -> u64 {
+        self.owned.get(owner).copied().unwrap_or(0)
     }
 
     /// The session that stalls next, and when.
@@ -188,10 +194,18 @@ impl Sessions {
                     self.stalling.remove(&(at, gone.id));
                 }
                 self.living.remove(&gone.id);
+                match self.owned.get_mut(&gone.owner) {
+                    Some(1) => drop(self.owned.remove(&gone.owner)),
+                    Some(count) => *count -= 1,
+                    None => {}
+                }
             }
             if let Some(session) = record.map(session) {
                 if let Some(at) = session.stalls_at() {
                     self.stalling.insert((at, session.id));
+                }
+                if session.owner.is_known() {
+                    *self.owned.entry(session.owner.clone()).or_default() += 1;
                 }
                 self.living.insert(session.id, Arc::new(session));
             }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::access::Policy;
 use crate::checkpoint::{Delta, Row, Unsaved};
 use crate::claim::Claims;
 use crate::command::{Action, Idempotency, Principal, Settings};
@@ -38,6 +39,7 @@ pub struct State {
     pub(crate) floor: Revision,
     pub(crate) keys: Keys,
     pub(crate) sessions: Sessions,
+    pub(crate) policy: Policy,
     pub(crate) history: History,
     pub(crate) replies: Replies,
     pub(crate) claims: Claims,
@@ -56,6 +58,7 @@ impl State {
     pub(crate) fn replace(&mut self, key: &Key, record: Option<&Arc<Record>>) -> Option<Arc<Record>> {
         let previous = self.keys.replace(key, record);
         self.sessions.replaced(key, previous.as_deref(), record.map(|record| &**record));
+        self.policy.replaced(key, previous.as_deref(), record.map(|record| &**record), &self.keys);
         previous
     }
 
@@ -63,6 +66,7 @@ impl State {
     pub(crate) fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> Written {
         let written = self.keys.write(key, make);
         self.sessions.replaced(&written.key, written.previous.as_deref(), Some(&written.record));
+        self.policy.replaced(&written.key, written.previous.as_deref(), Some(&written.record), &self.keys);
         written
     }
 
@@ -199,6 +203,10 @@ impl Store {
     #[must_use]
     pub fn level(&self) -> Level {
         self.state.level
+    }
+    #[must_use]
+    pub fn policy(&self) -> &Policy {
+        &self.state.policy
     }
     #[must_use]
     pub fn settings(&self) -> &Settings {

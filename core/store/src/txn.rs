@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::access::{Denial, Need};
 use crate::command::{Attach, OpenSession, Principal};
 use crate::epoch::Epoch;
 use crate::etcd::is_lease;
@@ -49,6 +50,11 @@ impl<'a> View<'a> {
     }
     pub(crate) fn level(self) -> Level {
         self.state.level
+    }
+    /// Whether somebody has a right now.
+    #[must_use]
+    pub fn may(self, who: &Principal, need: &Need) -> bool {
+        self.state.policy.rights(who, self.state.now).is_some_and(|rights| rights.allow(need))
     }
     /// Refuse a session of an epoch before this one.
     ///
@@ -332,7 +338,14 @@ impl<'a> Txn<'a> {
         if bytes > 0 && live.saturating_add(bytes as u64) > quota {
             return Err(Refusal::QuotaExceeded(live, quota));
         }
-        Ok(())
+        if bytes == 0 { Ok(()) } else { Ok(self.state.policy.make_room(self.who, bytes as u64)?) }
+    }
+
+    /// Refuse a session to whoever has as many as its roles allow.
+    pub(crate) fn check_sessions(&self) -> Result<(), Refusal> {
+        let most = self.state.policy.rights(self.who, self.now()).and_then(|rights| rights.limits.sessions);
+        let reached = most.filter(|most| self.state.sessions.of(self.who) >= *most);
+        reached.map_or(Ok(()), |most| Err(Denial::Limit("sessions".into(), most).into()))
     }
 
     /// Refuse what goes far beyond the quota. For what is needed to give something back: a session to receive with, a
@@ -390,6 +403,7 @@ impl<'a> Txn<'a> {
         if self.state.sessions.get(open.id).is_some() {
             return Err(Refusal::SessionExists(open.id));
         }
+        self.check_sessions()?;
         let key = session::key(open.id);
         let value = Session::opened(open, self.who.clone(), self.now(), private).encode();
         // What hangs on it asks for room of its own.

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use coracle_store::{Record, Refusal as StoreRefusal, Txn};
+use coracle_store::access::{Denial, Verb};
+use coracle_store::{Principal, Record, Refusal as StoreRefusal, Txn, View};
 
 use super::barrier::End;
 use super::desk::{Desk, Draft};
 use super::keys::MessageId;
 use super::state::Body;
 use super::{DEAD, Death, Kind, Outcome, Refusal, SLICE, check_queue, decoded, former, look};
-use crate::bounded;
+use crate::{bounded, rights};
 
 /// Messages that one entry looks at: some were sent there by hand, and go nowhere of themselves.
 const LOOKED_AT: usize = 4 * SLICE;
@@ -34,9 +35,16 @@ struct Letter {
     record: Arc<Record>,
 }
 
+/// The queue named, if it is one of dead letters, or else that of its dead letters.
+pub(crate) fn dead_letters(view: View<'_>, queue: &str) -> String {
+    let of_it = || look::dead_letter(&look::config(view, &super::Keys::new(queue), queue), queue);
+    (!queue.ends_with(DEAD)).then(of_it).flatten().unwrap_or_else(|| queue.to_owned())
+}
+
 /// From the dead letters named, or those of the queue named.
 pub(super) fn redrive(
     txn: &mut Txn<'_>,
+    who: &Principal,
     queue: &str,
     to: Option<&str>,
     limit: u32,
@@ -46,10 +54,8 @@ pub(super) fn redrive(
     to.map_or(Ok(()), check_queue)?;
     let limit = limit as usize;
     bounded("limit", limit, 1, SLICE)?;
-    let named = look::config(txn.view(), &super::Keys::new(queue), queue);
     let source =
-        if queue.ends_with(DEAD) { Some(queue.to_owned()) } else { look::dead_letter(&named, queue) };
-    let source = source.filter(|source| to != Some(source)).ok_or(Refusal::NotFound)?;
+        Some(dead_letters(txn.view(), queue)).filter(|source| to != Some(source)).ok_or(Refusal::NotFound)?;
     let letters = Letters { source, to, limit, after };
     let mut desk = Desk::open(txn, &letters.source);
     if desk.is_former() {
@@ -60,6 +66,10 @@ pub(super) fn redrive(
     // They died in another order than they were sent in.
     taken.sort_by_key(|(id, letter)| letter.death.as_ref().map_or(*id, |death| death.id));
     for (_, letter) in &taken {
+        let need = Verb::Write.on(rights::object(super::FAMILY, &letter.target));
+        if !txn.view().may(who, &need) {
+            return Err(Denial::Lacks(need).into());
+        }
         txn.make_room(1)?;
         letter.send(txn);
     }

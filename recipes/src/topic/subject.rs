@@ -46,7 +46,8 @@ pub fn covers(subject: &str, topic: &str) -> bool {
 }
 
 /// What all names that a pattern covers begin with.
-pub(super) fn stem(pattern: &str) -> &str {
+#[must_use]
+pub fn stem(pattern: &str) -> &str {
     let first = pattern.find(['*', '>']).unwrap_or(pattern.len());
     &pattern[..first]
 }

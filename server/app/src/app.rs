@@ -14,6 +14,7 @@ use coracle_store::{Epoch, Revision, SessionId, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::access::Gate;
 use crate::aliases::Aliases;
 use crate::backup::Backups;
 use crate::etcd::Clients;
@@ -51,6 +52,7 @@ pub struct Shared {
     pub unsent: Arc<Unsent>,
     pub backups: Backups,
     pub etcd: Clients,
+    pub gate: Gate,
     /// Calls of etcd's v2 API.
     pub(crate) v2: Tally,
     /// Changes of members that were refused.
@@ -87,6 +89,7 @@ impl App {
             unsent: Unsent::new(config.max_unsent.map_or(u64::MAX, |max| max.0)),
             backups: Backups::default(),
             etcd: Clients::default(),
+            gate: Gate::default(),
             v2: Tally::default(),
             refusals: Reminder::default(),
             spans: Arc::default(),

@@ -24,6 +24,7 @@ pub mod soon;
 pub mod unsent;
 pub mod write;
 
+pub mod access;
 pub mod backup;
 pub mod barrier;
 pub mod census;

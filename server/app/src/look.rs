@@ -53,6 +53,15 @@ impl<T> Family<T> {
         recipes::selection(self.recipe, name).ok_or_else(missing)
     }
 
+    /// What to watch for those whose names start with `prefix`.
+    ///
+    /// # Errors
+    /// There is no such recipe.
+    pub fn selection_under(&self, prefix: &str) -> Result<Selection, Fault> {
+        recipes::family(self.recipe)
+            .map_or_else(|| self.selection(""), |it| Ok(recipes::selection_under(it, prefix)))
+    }
+
     /// One of them, or all whose names start with `prefix`, as they are listed and in the words of `say`.
     pub fn many<B>(
         &'static self,

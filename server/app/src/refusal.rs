@@ -56,6 +56,7 @@ pub fn refused(refusal: &Refusal, revision: Revision) -> Fault {
         Refusal::Compacted(oldest) => compacted(*oldest),
         Refusal::FutureRevision(newest) => HistoryError::Future(*newest).into(),
         Refusal::LongAnswer(max) => too_large("answer_bytes", *max, None),
+        Refusal::Denied(denial) => crate::access::denied(denial),
         Refusal::ClaimEnded => crate::claim::ended(),
         Refusal::EpochChanged(epoch) => epoch_changed("session, token or receipt", *epoch),
         Refusal::TooManyKeys(max) => {

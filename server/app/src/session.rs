@@ -15,6 +15,7 @@ use coracle_store::{
     session,
 };
 
+use crate::access::Sight;
 use crate::claim::change_at;
 use crate::hold::{self, Opened, Stream};
 use crate::refusal::{refused, session_expired};
@@ -223,15 +224,16 @@ pub async fn fill_in(app: &App, sessions: &mut [Shown], at: Revision) {
     }
 }
 
-/// Ids that start with `prefix` and are behind another one, at most so many. Printed they sort as the numbers do.
+/// Ids within sight that start with `prefix` and are behind another one, at most so many. Printed they sort as the numbers do.
 #[must_use]
-pub fn ids(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
+pub fn ids(view: View<'_>, sight: &Sight, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     let least = u64::from_str_radix(&format!("{prefix:0<16}"), 16);
     let Some(before) = least.ok().filter(|_| prefix.len() <= 16) else { return Vec::new() };
     let after = after.and_then(|after| after.parse().ok());
     let start = after.max(before.checked_sub(1).map(SessionId));
-    let found = view.sessions(start).map(|session| session.id.to_string());
-    found.take_while(|id| id.starts_with(prefix)).take(limit).collect()
+    let Ok(last) = u64::from_str_radix(&format!("{prefix:f<16}"), 16) else { return Vec::new() };
+    let found = view.sessions(start).take_while(|it| it.id.0 <= last).filter(|it| sight.session(view, it));
+    found.map(|it| it.id.to_string()).take_while(|id| id.starts_with(prefix)).take(limit).collect()
 }
 
 impl Shown {

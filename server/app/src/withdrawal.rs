@@ -144,6 +144,9 @@ async fn take_back(app: App, caller: Caller, undo: Undo, grace: Duration) {
     let word = (matches!(undo, Undo::Abandon(..)) && caller.idempotency.is_some()).then_some(Action::Noop);
     for action in word.into_iter().chain(undo.actions()) {
         let caller = if matches!(action, Action::Claim(_)) { caller.unconditional() } else { caller.clone() };
+        // Where there are users, its caller may have lost the right to it. Those came with the level that knows this.
+        let has_users = app.node.read(|store| !store.policy().is_empty());
+        let action = if has_users { Action::TakeBack(Box::new(action)) } else { action };
         while app.propose(caller.clone().until(app.deadline()), action.clone()).await.is_err() {
             if begun.elapsed() >= TRIES_FOR {
                 return tracing::warn!(

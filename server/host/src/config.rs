@@ -167,6 +167,8 @@ settings! {
     tls_key: Option<PathBuf> = "" "FILE" "Its private key, PEM";
     tls_client_ca: Option<PathBuf> = "" "FILE" "Authority that signs client certificates, PEM";
     tls_client_auth: ClientAuth = "none" "MODE" "Client certificates: none, optional or required";
+    tls_client_cn: bool = "false" "" "The common name of a client certificate names a user, as its alternative names do";
+    audit_log: Option<PathBuf> = "" "FILE" "Where refusals and all that administers are written, as lines of JSON [default: into the log]";
     peer_tls_cert: Option<PathBuf> = "" "FILE" "Certificate of this node for its peers, PEM";
     peer_tls_key: Option<PathBuf> = "" "FILE" "Its private key, PEM";
     peer_tls_ca: Option<PathBuf> = "" "FILE" "Authority that signs the certificates of all nodes, PEM";

@@ -1,6 +1,7 @@
 //! ① All families on one stream: the dashboard, the audit tail.
 
 use coracle_app::follow::{Families, families};
+use coracle_store::access::Verb;
 
 use crate::ask::call::Call;
 use crate::forms::watch;
@@ -19,8 +20,12 @@ pub async fn stream(mut call: Call) -> Answer {
     // It is a stream with or without saying so.
     call.query.flag("watch")?;
     let watching = watch::parameters(&mut call)?;
-    let selection = followed.selection();
-    let told: watch::Told =
-        Box::new(move |out, event| followed.concern(event) && frame::any_event(out, event));
+    if let Some(names) = followed.names() {
+        call.demand(|| Verb::Read.on(names)).await?;
+    }
+    let (selection, pass) = (followed.selection(), call.pass.clone());
+    let told: watch::Told = Box::new(move |out, event| {
+        followed.concern(event) && pass.sight().event(event) && frame::any_event(out, event)
+    });
     watch::open(call, watching, watch::Scope::events(selection, told)).await
 }

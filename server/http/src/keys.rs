@@ -6,6 +6,7 @@ mod list;
 
 use coracle_api::{Code, Problem, Span};
 use coracle_app::kv as app;
+use coracle_store::access::{Names, Verb};
 use coracle_store::command::{Append, Attach, Delete, Put};
 use coracle_store::{Family, Key, Revision, Selection, SessionId, Value, limits};
 use http::{Method, StatusCode, header};
@@ -34,6 +35,12 @@ pub async fn serve(mut call: Call) -> Answer {
         // Boxed, so that the futures of the hot calls stay small; likewise below.
         return Box::pin(list::serve(call)).await;
     };
+    let need = match call.method {
+        Method::GET | Method::HEAD => |key: &Key| Verb::Read.on(Names::One(key.clone())),
+        Method::POST => |key: &Key| Verb::Write.on(Names::Prefix(key.clone())),
+        _ => |key: &Key| Verb::Write.on(Names::One(key.clone())),
+    };
+    call.demand(|| need(&key)).await?;
     match call.method {
         Method::GET | Method::HEAD => read(call, key).await,
         Method::PUT => put(call, key).await,

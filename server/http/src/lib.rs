@@ -7,6 +7,7 @@ mod door;
 mod forms;
 mod say;
 
+mod auth;
 mod barriers;
 mod cluster;
 mod counters;

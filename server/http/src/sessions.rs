@@ -10,12 +10,14 @@ use coracle_app::hold::{Hold, Opened, Stream};
 use coracle_app::look::{self, Many};
 use coracle_app::session::{self as app, Kept, Shown, TTL_DEFAULT};
 use coracle_app::{Done, draw_session};
+use coracle_store::access::{Names, Verb};
 use coracle_store::command::{OnExpire, OpenSession, UpdateSession};
-use coracle_store::{Family, Millis, Revision, Selection, SessionId, View, limits, session};
+use coracle_store::{Family, Millis, Revision, Selection, Session, SessionId, View, limits, session};
 use http::{StatusCode, header};
 
 use crate::ask::call::{Call, check_name};
 use crate::ask::ephemeral::ttl_range;
+use crate::door::exit::Noted;
 use crate::forms::holds::{self, Opening};
 use crate::forms::list::Listing;
 use crate::forms::watch;
@@ -162,10 +164,17 @@ pub async fn hold(mut call: Call) -> Answer {
 pub async fn close(mut call: Call) -> Answer {
     let id = id(&call)?;
     let caller = call.changes().await?;
+    let is_foreign = |it: &Session| it.owner.is_known() && it.owner != call.pass.principal;
+    let is_foreign = call.edge.finds(|view| view.session(id).is_some_and(|it| is_foreign(&it)));
     let Done { revision, replayed, outcome } = app::close(&call.edge, caller, id).await?;
-    let released = outcome.into_iter().map(body::released).collect();
+    let sight = call.pass.sight();
+    let released = outcome.into_iter().filter(|it| sight.object(it)).map(body::released).collect();
     let body = api::SessionClosed { released, revision: revision.0 };
-    Ok(respond::replayed(respond::json(StatusCode::OK, revision, &body), replayed))
+    let mut response = respond::replayed(respond::json(StatusCode::OK, revision, &body), replayed);
+    if is_foreign {
+        response.extensions_mut().insert(Noted("the session of another".to_owned(), None));
+    }
+    Ok(response)
 }
 
 /// `GET /v1/sessions/{id}`
@@ -175,8 +184,13 @@ pub async fn show(mut call: Call) -> Answer {
     let selection = Selection::Session(id);
     if let Some(watching) = watch::asked(&mut call)? {
         let names = look::only(id.to_string());
-        let family = Many { names, show: told, whole: None };
-        let scope = watch::Scope::family(selection, family, Box::new(frame::any_event));
+        let (family, pass) = (Many { names, show: told(&call), whole: None }, call.pass.clone());
+        // Whoever may see it may see what it says; and it may have had no owner.
+        let event: watch::Told = Box::new(move |out, event| {
+            (event.key.family() == Family::SESSION || pass.sight().event(event))
+                && frame::any_event(out, event)
+        });
+        let scope = watch::Scope::family(selection, family, event);
         return watch::open(call, watching, scope).await;
     }
     if let Some(revision) = call.ready(selection).await? {
@@ -190,21 +204,29 @@ pub async fn show(mut call: Call) -> Answer {
 pub async fn list(mut call: Call) -> Answer {
     let prefix = call.query.text("prefix")?.unwrap_or_default().to_ascii_lowercase();
     let selection = Selection::Prefix(vec![Family::SESSION.0]);
+    let sight = call.pass.sight();
     if let Some(watching) = watch::asked(&mut call)? {
-        let start = prefix.clone();
-        let names = move |view: View<'_>, after: Option<&str>, limit| app::ids(view, &start, after, limit);
+        let (start, pass) = (prefix.clone(), call.pass.clone());
+        let names =
+            move |view: View<'_>, after: Option<&str>, limit| app::ids(view, &sight, &start, after, limit);
         let event: watch::Told = Box::new(move |out, event| {
             let id = session::id_of(&event.key);
-            id.is_some_and(|id| id.to_string().starts_with(&prefix)) && frame::any_event(out, event)
+            id.is_some_and(|id| id.to_string().starts_with(&prefix))
+                && pass.sight().event(event)
+                && frame::any_event(out, event)
         });
-        let scope = watch::Scope::family(selection, Many { names, show: told, whole: None }, event);
+        let scope = watch::Scope::family(selection, Many { names, show: told(&call), whole: None }, event);
         return watch::open(call, watching, scope).await;
+    }
+    // That it is woken would tell of the sessions of others.
+    if call.query.has(&["wait"]) || call.preferred_wait().is_some() {
+        call.demand(|| Verb::Read.on(Names::all(Family::SESSION))).await?;
     }
     let listing = Listing::of(&mut call, &[b"sessions", prefix.as_bytes()])?;
     if let Some(unchanged) = listing.ready(&mut call, selection).await? {
         return Ok(unchanged);
     }
-    let names = |view: View<'_>, after: Option<&str>, limit| app::ids(view, &prefix, after, limit);
+    let names = |view: View<'_>, after: Option<&str>, limit| app::ids(view, &sight, &prefix, after, limit);
     let mut page = listing.page(&call, &Many { names, show: Shown::by_id, whole: None }).await?;
     app::fill_in(&call.edge, &mut page.items, page.revision).await;
     let sessions = std::mem::take(&mut page.items).into_iter().map(body::session).collect();
@@ -212,8 +234,11 @@ pub async fn list(mut call: Call) -> Answer {
 }
 
 /// A session in the snapshot of a stream, which shows few at a time.
-fn told(view: View<'_>, id: &str) -> Option<api::Session> {
-    let mut shown = Shown::by_id(view, id)?;
-    shown.attached.count_places(view);
-    Some(body::session(shown))
+fn told(call: &Call) -> impl look::Show<api::Session> + use<> {
+    let pass = call.pass.clone();
+    move |view: View<'_>, id: &str| {
+        let mut shown = Shown::by_id(view, id).filter(|it| pass.sight().session(view, &it.session))?;
+        shown.attached.count_places(view);
+        Some(body::session(shown))
+    }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use coracle_app::App;
 use coracle_host::addresses::{self, Told};
+use coracle_host::audit;
 use coracle_host::config::{self, Config};
 use coracle_host::{descriptors, memory, telemetry};
 use coracle_http::{Edge, Hosts, Listening, Probes, Visit};
@@ -54,6 +55,8 @@ pub enum RunError {
     Join(String),
     #[error("the node stopped by itself: {0}")]
     Stopped(Arc<str>),
+    #[error("cannot write the audit log: {reason} path={}", path.display())]
+    Audit { path: std::path::PathBuf, reason: std::io::Error },
     #[error("cannot start threads: {0}")]
     Threads(std::io::Error),
 }
@@ -128,6 +131,10 @@ impl Server {
         let acceptor = acceptor(&config)?;
         let probes = probes(&config).await?;
         let collector = Collector::of(&config)?;
+        let audit = config.audit_log.clone();
+        let audit = audit
+            .map(|path| audit::File::open(&path).map_err(|reason| RunError::Audit { path, reason }))
+            .transpose()?;
         let home = Home::of(&config);
         let own = home.settle(&mut config).await;
         let listener = TcpListener::bind(config.listen)
@@ -157,6 +164,7 @@ impl Server {
         config.max_unsent.get_or_insert_with(|| memory::unsent(memory::available()));
         let edge = Edge::new(App::new(node.clone(), config), hosts, etcd);
         crate::certificates::watch(&edge);
+        audit.into_iter().for_each(|file| edge.gate.audit.write_to(file));
         tokio::spawn(edge.app.clone().find_itself());
         crate::backup::start(&edge.app);
         let listening = coracle_http::listen(listeners, acceptor, edge.clone());
@@ -209,6 +217,8 @@ impl Server {
                 end.min(Instant::now() + NODE)
             }
         };
+        let app = self.edge.app.clone();
+        let _ = timeout_at(end, tokio::task::spawn_blocking(move || app.gate.audit.flush())).await;
         let (closed, ()) =
             tokio::join!(timeout_at(end, self.node.shutdown()), Export::finish(self.export, end));
         match closed {
@@ -259,7 +269,9 @@ fn etcd(request: &coracle_etcd::Request) -> Option<Visit> {
         route: route.name(),
         is_open_to_browsers: route.is_open_to_browsers(),
         waits: route.waits(),
-        answer: Box::new(move |app, principal, request| Box::pin(route.answer(app, principal, request))),
+        answer: Box::new(move |app, visitor, request| {
+            Box::pin(route.answer(app, visitor.pass().principal, request))
+        }),
     })
 }
 

@@ -42,6 +42,13 @@ impl Stream {
         coracle_tls::Facts::of(self.certificate()?)?.common_name().map(str::to_owned)
     }
 
+    /// The alternative names in that certificate.
+    #[must_use]
+    pub fn alternative_names(&self) -> Vec<&str> {
+        let facts = self.certificate().and_then(|it| coracle_tls::Facts::of(it));
+        facts.iter().flat_map(coracle_tls::Facts::alternative_names).collect()
+    }
+
     /// Application protocol agreed by ALPN, such as `h2`.
     #[must_use]
     pub fn protocol(&self) -> Option<&[u8]> {

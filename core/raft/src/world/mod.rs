@@ -85,7 +85,8 @@ where
 }
 
 /// The wall clock. Goes wherever the operating system's clock goes.
-pub(crate) fn wall() -> Timestamp {
+#[must_use]
+pub fn wall() -> Timestamp {
     if let Some(process) = simulated() {
         return process.wall();
     }

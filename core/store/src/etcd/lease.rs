@@ -34,6 +34,7 @@ pub(super) fn grant(txn: &mut Txn<'_>, who: &Principal, id: SessionId, ttl: Mill
     if id.0 == 0 || txn.view().session(id).is_some() {
         return Err(Refusal::SessionExists(id));
     }
+    txn.check_sessions()?;
     let session = Session::opened(&OpenSession::new(id, ttl), who.clone(), txn.now(), false);
     // Clients choose ids, also again: the expiry of a lease before this one must not name it.
     let (key, value) = (session::key(id), Session { generation: txn.now().0, ..session }.encode());

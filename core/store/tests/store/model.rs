@@ -93,7 +93,9 @@ impl Model {
         let outcome = match &command.action {
             Action::Noop | Action::Raise(_) => Outcome::None,
             Action::Claim(_) => unreachable!("claims have their model where the recipes are"),
-            Action::Etcd(_) => unreachable!("etcd has a model of its own"),
+            Action::Etcd(_) | Action::Access(_) | Action::TakeBack(_) => {
+                unreachable!("they have models of their own")
+            }
             Action::Advance => {
                 let stalled: Vec<Session> =
                     work.sessions().filter(|s| stalls_at(s).is_some_and(|at| at <= work.now)).collect();
@@ -268,7 +270,7 @@ impl Work {
                 continue;
             };
             if outcomes.is_none() {
-                let ended: Result<_, _> = closing.iter().map(|id| Ok((*id, self.closed(*id)?))).collect();
+                let ended: Result<_, Refusal> = closing.iter().map(|id| Ok((*id, self.closed(*id)?))).collect();
                 outcomes = Some(ended?);
                 self.end(&closing);
             }

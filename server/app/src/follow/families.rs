@@ -1,5 +1,6 @@
 //! All families on one stream, or one of them: for dashboards and audits.
 
+use coracle_store::access::Names;
 use coracle_store::{Event, Family, Selection, Session, session};
 
 /// The families that can be followed.
@@ -25,6 +26,17 @@ impl Families {
             Some("sessions") => Selection::Prefix(vec![Family::SESSION.0]),
             Some(family) => coracle_recipes::selection(family, "").unwrap_or(Selection::All),
         }
+    }
+
+    /// As rules see them. Of sessions, and of all families, each sees what it may.
+    #[must_use]
+    pub fn names(&self) -> Option<Names> {
+        let (family, prefix) = match self.family? {
+            "kv" => (Family::KV, &*self.prefix),
+            "v2" => (coracle_recipes::v2::FAMILY, self.prefix.trim_start_matches('/')),
+            word => (coracle_recipes::family(word)?, &*self.prefix),
+        };
+        Some(coracle_recipes::rights::prefixed(family, prefix))
     }
 
     /// Whether an event is of one of them. What is nobody's business is not.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coracle_store::access::Names;
 use coracle_store::{Family, HistoryError, Key, Order, Range, Record, Revision, Selection, Store};
 
 use crate::App;
@@ -61,6 +62,12 @@ impl Row {
 }
 
 impl Keys {
+    /// As rules see them.
+    #[must_use]
+    pub fn names(&self) -> Names {
+        Names::Range(self.first(), self.end())
+    }
+
     /// The name they begin at.
     #[must_use]
     pub fn start(&self) -> &[u8] {

@@ -19,13 +19,17 @@ pub async fn renew(app: &App, caller: Caller, named: &Named, news: News) -> Resu
     let (received, deadline) = (caller.received, caller.deadline);
     // The session that this node knows of is renewed while it catches up; a guard is judged before anything counts.
     let known = app.node.read(|store| alive(store, named)).ok().and_then(|it| it.session());
-    let known = known.filter(|_| caller.guards.is_empty());
+    let known = known.filter(|it| caller.guards.is_empty() && app.may_keep(&caller.principal, *it));
     let early = async {
         let valid_for = app.node.renew(known?, deadline).await.ok()?;
         Some((known?, valid_for))
     };
     let (found, early) = tokio::join!(app.node.unless_cut_off(find(app, named, deadline)), early);
     let (mut instance, mut revision) = found?;
+    if instance.session().is_some_and(|it| !app.may_keep(&caller.principal, it)) {
+        let detail = "the session of the instance holds more than the caller may keep alive";
+        return Err(Fault::new(coracle_api::Code::PermissionDenied, detail));
+    }
     if !caller.guards.is_empty() || says(&instance, &news) {
         let done = change(app, caller, Operation::Renew(named.clone(), news)).await?;
         (instance, revision) = (done.outcome, done.revision);

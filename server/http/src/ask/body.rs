@@ -66,6 +66,13 @@ impl Call {
         Ok(body)
     }
 
+    /// As [`forget`].
+    pub async fn forget_body(&mut self) {
+        if let Some(body) = self.body.take().filter(|_| !self.headers.contains_key(header::EXPECT)) {
+            drain(body).await;
+        }
+    }
+
     /// A bare value of at most the configured size.
     pub async fn value(&mut self) -> Answer<Bytes> {
         let max = usize::try_from(self.edge.config.max_value.0).unwrap_or(usize::MAX);

@@ -6,10 +6,11 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use coracle_api::{Problem, Span};
+use coracle_app::access::{Pass, Visitor};
 use coracle_app::unsent::TakenIn;
 use coracle_app::{Admitted, Caller};
 use coracle_store::command::Condition;
-use coracle_store::{ClaimId, Idempotency, Principal, SessionId, limits};
+use coracle_store::{ClaimId, Idempotency, SessionId, limits};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use hyper::body::Incoming;
 use tokio::time::Instant;
@@ -35,7 +36,7 @@ pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// What a connection knows about its client.
 #[derive(Debug, Clone)]
 pub struct Peer {
-    pub principal: Principal,
+    pub visitor: Arc<Visitor>,
     /// Over TLS.
     pub secure: bool,
     /// The address of this machine that it has reached.
@@ -47,10 +48,10 @@ pub struct Peer {
 
 impl Peer {
     /// A client without a certificate.
-    #[must_use]
+    #[cfg(test)]
     pub fn anonymous() -> Self {
         Self {
-            principal: Principal("anonymous".into()),
+            visitor: Arc::new(Visitor::new(None, &[], None, false)),
             secure: false,
             reached: None,
             host: OnceLock::new(),
@@ -73,6 +74,7 @@ pub struct Call {
     /// Until it is read.
     pub body: Option<Incoming>,
     pub peer: Arc<Peer>,
+    pub pass: Pass,
     pub received: Instant,
     /// Until when an answer is owed.
     pub deadline: Instant,
@@ -101,6 +103,7 @@ impl Call {
             implied: Vec::new(),
             body: Some(body),
             taken_in: None,
+            pass: peer.visitor.pass(),
             peer,
             received,
             deadline,
@@ -231,7 +234,7 @@ impl Call {
 
     /// The caller without conditions.
     pub fn plain(&self) -> Caller {
-        Caller { claim: self.claim, ..Caller::new(self.peer.principal.clone(), self.received, self.deadline) }
+        Caller { claim: self.claim, ..Caller::new(self.pass.principal.clone(), self.received, self.deadline) }
     }
 
     /// Begin to wait: give up the place among the requests worked on, and all that is left of the request. Its text is

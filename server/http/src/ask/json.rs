@@ -35,6 +35,19 @@ impl Call {
         Ok((parse(&bytes)?.ok_or_else(empty)?, bytes))
     }
 
+    /// A JSON body that may have a secret, such as the `example`. What is wrong with it is told without any of it.
+    pub async fn secret_json<T: DeserializeOwned + JsonSchema>(&mut self, example: &str) -> Answer<T> {
+        let bytes = self.json_bytes().await?;
+        let bytes = if bytes.is_empty() { &b"{}"[..] } else { &bytes };
+        parse(bytes).ok().flatten().ok_or_else(|| {
+            let schema = SchemaGenerator::default().into_root_schema_for::<T>();
+            let members =
+                schema.get("properties").and_then(|it| it.as_object()).into_iter().flat_map(|it| it.keys());
+            let members = members.map(String::as_str).collect::<Vec<_>>().join(", ");
+            bad_body(format!("not the JSON expected here, such as {example}; its members are {members}"))
+        })
+    }
+
     /// Settings that replace those of an object. A request without a body makes one with the defaults, but takes nothing
     /// from one that `has_settings` other than these.
     pub async fn settings<T: DeserializeOwned + JsonSchema + Default>(

@@ -80,6 +80,12 @@ impl Query {
         self.take(name).map(Cow::into_owned)
     }
 
+    /// The same as text, and left for whoever takes it.
+    pub fn peek(&self, name: &str) -> Option<String> {
+        let param = self.params.iter().find(|param| param.name == name)?;
+        Some(String::from_utf8_lossy(&decode(&self.uri.query()?[param.value.clone()])).into_owned())
+    }
+
     /// Remember what is asked for, for the one who gave something else.
     fn ask(&mut self, name: impl Into<Cow<'static, str>>) {
         if !self.params.is_empty() {

@@ -1,6 +1,7 @@
 //! ① How a read is meant: how fresh, as of when, and whether to wait for something newer.
 
 use coracle_api::Span;
+use coracle_app::access::{Counted, Vigil};
 use coracle_app::read::{Freshness, LongPoll};
 use coracle_store::{Revision, Selection};
 use http::header;
@@ -104,7 +105,8 @@ impl Call {
             return Ok((true, self.edge.revision()));
         };
         self.park();
-        let found = quiet.wait().await?;
+        self.pass.count(&self.edge, Counted::Wait)?;
+        let found = Vigil::new(&self.edge, self.pass.clone()).during(quiet.wait()).await??;
         self.deadline = self.fresh_deadline();
         Ok(found)
     }

@@ -9,9 +9,9 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
+use coracle_app::access::Visitor;
 use coracle_raft::network::stream::Stream;
 use coracle_raft::network::tls::Acceptor;
-use coracle_store::Principal;
 use http::header;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -188,13 +188,14 @@ impl Connection {
                 Ok(Err(_)) | Err(_) => return,
             },
         };
-        let name = stream.common_name();
-        let principal = name.map_or_else(|| Peer::anonymous().principal, |name| Principal(name.into()));
+        let from = stream.tcp().peer_addr().ok().map(|address| address.ip().to_canonical());
+        let (names, common) = (stream.alternative_names(), stream.common_name());
+        let visitor = Arc::new(Visitor::new(from, &names, common.as_deref(), self.edge.config.tls_client_cn));
         let reached = stream.tcp().local_addr().ok().map(|address| address.ip().to_canonical());
         let secure = self.acceptor.is_tls();
         let link = Link::new(stream, multiplexed);
         let peer =
-            Arc::new(Peer { principal, secure, reached, host: OnceLock::new(), link: Arc::downgrade(&link) });
+            Arc::new(Peer { visitor, secure, reached, host: OnceLock::new(), link: Arc::downgrade(&link) });
         let order = self.serve(&link, peer, multiplexed).await;
         if order != Order::Close
             && !multiplexed

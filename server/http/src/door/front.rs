@@ -17,11 +17,13 @@ use crate::ask::call::{Call, Peer};
 use crate::door::account::{self, Account, TRACEPARENT};
 use crate::door::edge::Edge;
 use crate::door::event_source::EventSource;
+use crate::door::exit::Exit;
+use crate::door::gate;
 use crate::door::guest::{self, Visit};
 use crate::door::hosts;
 use crate::door::link::{Gone, Link, while_there};
 use crate::door::message::{Body, Request, Response};
-use crate::routes::router::{self, Handled};
+use crate::routes::router::{self, Handled, Way};
 use crate::say::problem::{Answer, Carried, Refused, retry_after};
 use crate::say::respond::{LEADER, MEMBER, REQUEST_ID, REVISION};
 use crate::say::{json, respond};
@@ -66,13 +68,17 @@ impl Service {
             return Err(Gone);
         }
         let mut parked = None;
-        let admitted = edge.admit(|| frees(&method, request.uri().path()));
+        let admitted = edge.admit(|| router::lead(&method, request.uri().path()).1.is_ok_and(Way::frees));
         let (route, mut response) = if let Some(admitted) = admitted {
-            let (route, handled) = handled(&edge, request, peer, admitted);
+            let (route, handled, way) = handled(&edge, request, peer.clone(), admitted);
             if let Some(account) = &mut account {
                 account.route = route;
             }
-            (route, answered(&edge, &id, account.as_deref_mut(), handled, link, &mut parked).await?)
+            let mut response = sound(&id, account.as_deref(), handled).await;
+            if let Some(way) = way.filter(|way| Exit::concerns(&edge, way, &response)) {
+                response = Exit::new(&edge, &peer, way, None).leave(response);
+            }
+            (route, answered(&edge, &id, account.as_deref_mut(), response, link, &mut parked).await?)
         } else {
             // Before anything is looked at: when there is too much to do, this is what there is most of. In a box,
             // because hyper keeps the place of what answers for as long as a connection lives.
@@ -131,7 +137,7 @@ async fn visited(edge: &Edge, visit: Visit, request: Request, peer: &Peer) -> Re
     let is_alone = request.version() < Version::HTTP_2;
     let closes = is_alone && (is_last(&request) || edge.is_leaving());
     let checked = if visit.is_open_to_browsers { check(edge, &request, peer) } else { Ok(()) };
-    let answer = checked.map(|()| (visit.answer)(edge.app.clone(), peer.principal.clone(), request));
+    let answer = checked.map(|()| (visit.answer)(edge.app.clone(), peer.visitor.clone(), request));
     let handled = Box::pin(async move { Ok(answer?.await.map(Body::Guest)) });
     let answer = sound(&id, account.as_deref(), handled);
     let mut response =
@@ -163,17 +169,22 @@ fn is_last(request: &Request) -> bool {
         || (request.body().size_hint().lower() > body::DRAIN_BYTES && request.version() < Version::HTTP_2)
 }
 
-/// The answer under way, and the route it is counted under.
-fn handled(edge: &Edge, request: Request, peer: Arc<Peer>, admitted: Admitted) -> (&'static str, Handled) {
+/// The route it is counted under, the answer under way, and its way if it has not passed its exit.
+fn handled(
+    edge: &Edge,
+    request: Request,
+    peer: Arc<Peer>,
+    admitted: Admitted,
+) -> (&'static str, Handled, Option<&'static Way>) {
     if let Err(refused) = check(edge, &request, &peer) {
-        return ("", Box::pin(std::future::ready(Err(refused))));
+        return ("", Box::pin(std::future::ready(Err(refused))), None);
     }
     let (route, found) = router::lead(request.method(), request.uri().path());
-    let handled = found.and_then(|handler| {
-        let call = Call::new(edge.clone(), request, peer, Some(admitted))?;
-        Ok(call.hand_to(handler))
-    });
-    (route, handled.unwrap_or_else(|refused| Box::pin(std::future::ready(Err(refused)))))
+    match found.and_then(|way| Ok(gate::enter(Call::new(edge.clone(), request, peer, Some(admitted))?, way)))
+    {
+        Ok((handled, way)) => (route, handled, way),
+        Err(refused) => (route, Box::pin(std::future::ready(Err(refused))), None),
+    }
 }
 
 /// With a `link`, a wait goes on only while the caller is at its other end. `parked` gets the time at which it began.
@@ -181,11 +192,10 @@ async fn answered(
     edge: &Edge,
     id: &RequestId,
     account: Option<&mut Account>,
-    handled: Handled,
+    mut response: Response,
     link: Option<Weak<Link>>,
     parked: &mut Option<Instant>,
 ) -> Result<Response, Gone> {
-    let mut response = sound(id, account.as_deref(), handled).await;
     // What handled the request is gone by now: one that waits keeps only what its answer needs.
     while let Some(pending) = respond::pending(&mut response) {
         parked.get_or_insert_with(Instant::now);
@@ -226,16 +236,6 @@ fn without_body(response: Response) -> Response {
         head.headers.entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from(length));
     }
     Response::from_parts(head, Body::Empty)
-}
-
-/// What gives resources back is taken even at overload, and so is what operators look at.
-fn frees(method: &Method, path: &str) -> bool {
-    *method == Method::DELETE
-        || path.ends_with("/renew")
-        || path.ends_with("/release")
-        || path.ends_with("/ack")
-        || path.ends_with("/nack")
-        || matches!(path, "/" | "/livez" | "/readyz" | "/metrics" | "/version" | "/v1/cluster")
 }
 
 /// What would stand in the way of others is not done for a caller that has left. Other changes are: some callers send
@@ -317,7 +317,10 @@ fn written(edge: &Edge, mut problem: Problem, id: &RequestId, account: Option<&m
     if let Some(account) = account {
         account.problem = Some(problem.code);
     }
-    if problem.revision.is_none() {
+    if problem.code == Code::Unauthenticated {
+        // How much goes on is no business of strangers.
+        problem.revision = Some(0);
+    } else if problem.revision.is_none() {
         problem.revision = Some(edge.revision().0);
     }
     // Refusals for overload are counted and not told one by one: that would be work, when there is too much of it.
@@ -342,7 +345,13 @@ fn written(edge: &Edge, mut problem: Problem, id: &RequestId, account: Option<&m
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if let Some(after) = retry_after(problem.code) {
-        headers.insert(header::RETRY_AFTER, HeaderValue::from(after.as_secs()));
+        let told = problem.extra.get("retry_after").and_then(serde_json::Value::as_u64);
+        headers.insert(header::RETRY_AFTER, HeaderValue::from(told.unwrap_or(after.as_secs())));
+    }
+    if problem.code == Code::Unauthenticated {
+        for challenge in [r#"Bearer realm="coracle""#, r#"Basic realm="coracle", charset="UTF-8""#] {
+            headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+        }
     }
     if let Some(allowed) = problem.extra.get("allowed").and_then(|a| a.as_str())
         && let Ok(allowed) = HeaderValue::from_str(allowed)

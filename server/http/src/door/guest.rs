@@ -2,13 +2,13 @@
 
 use std::error::Error;
 use std::pin::Pin;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use coracle_app::App;
+use coracle_app::access::Visitor;
 use coracle_app::unsent::{Rest, SMALL};
-use coracle_store::Principal;
 use futures::future::BoxFuture;
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
@@ -34,7 +34,7 @@ pub struct Visit {
     pub waits: bool,
     /// An answer whose status does not say how it has ended has another one among its extensions.
     pub answer:
-        Box<dyn FnOnce(App, Principal, Request) -> BoxFuture<'static, http::Response<GuestBody>> + Send>,
+        Box<dyn FnOnce(App, Arc<Visitor>, Request) -> BoxFuture<'static, http::Response<GuestBody>> + Send>,
 }
 
 /// Have the connection probed while a stream is open: it may be silent for ever, and so would be a machine that is lost.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coracle_api::{self as api, HoldFrame};
 use coracle_app::Admitted;
+use coracle_app::access::Counted;
 use coracle_app::claim::Standing;
 use coracle_app::hold::{Frame, Held, Hold, Stream};
 use coracle_store::{Revision, SessionId};
@@ -36,6 +37,7 @@ pub fn opening(call: &mut Call, hold: Hold) -> Answer<Opening> {
     let format = call.format(&[("ndjson", Format::Ndjson), ("sse", Format::Sse)])?;
     let idle_timeout = call.edge.config.idle_timeout.as_duration();
     let reader = Reader { sse: format == Some(Format::Sse), link: call.peer.link.clone(), idle_timeout };
+    call.pass.count(&call.edge, Counted::Stream)?;
     Ok(Opening { hold, reader, place: call.edge.open_stream()? })
 }
 

@@ -68,7 +68,7 @@ impl Listing {
     }
 
     /// A later page needs only the revision of the first one.
-    async fn settle(&self, call: &Call, what: &Selection, reading: Freshness) -> Answer<()> {
+    pub async fn settle(&self, call: &Call, what: &Selection, reading: Freshness) -> Answer<()> {
         let of_first =
             |cursor: &Cursor| Freshness { stale: true, max_stale: None, min_revision: Some(cursor.revision) };
         call.settle(what, self.cursor.as_ref().map_or(reading, of_first)).await

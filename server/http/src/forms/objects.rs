@@ -65,7 +65,7 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> Objects<T, B> {
             return watch::open(call, watching, self.scope(None, prefix)?).await;
         }
         let listing = Listing::of(&mut call, &[self.family.recipe.as_bytes(), prefix.as_bytes()])?;
-        if let Some(unchanged) = listing.ready(&mut call, self.family.selection("")?).await? {
+        if let Some(unchanged) = listing.ready(&mut call, self.family.selection_under(&prefix)?).await? {
             return Ok(unchanged);
         }
         let mut page = listing.page(&call, &self.family.many(None, prefix, self.say)).await?;

@@ -2,6 +2,7 @@
 
 use coracle_app::kv::{self as app, Keys, List};
 use coracle_store::Selection;
+use coracle_store::access::Verb;
 use coracle_store::{Key, Order, limits};
 use http::{Method, StatusCode};
 
@@ -44,6 +45,7 @@ fn asked(call: &mut Call) -> Answer<Option<Keys>> {
 /// `GET /v1/kv`
 async fn list(mut call: Call) -> Answer {
     let keys = asked(&mut call)?.unwrap_or(Keys::Prefix(Vec::new()));
+    call.demand(|| Verb::Read.on(keys.names())).await?;
     if let Some(watching) = watch::asked(&mut call)? {
         return watch::open(call, watching, watch::Scope::kv(keys.selection())).await;
     }

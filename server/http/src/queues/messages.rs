@@ -5,6 +5,7 @@ use coracle_app::look::{self, Many};
 use coracle_app::queue::{self as app, MessageRead, Messages, QUEUES};
 use coracle_recipes::describe;
 use coracle_recipes::queue::{self, Found, MessageId, State};
+use coracle_store::access::Verb;
 use coracle_store::{Event, Selection, View};
 use http::StatusCode;
 use serde::{Serialize, Serializer};
@@ -46,6 +47,7 @@ pub async fn messages(mut call: Call) -> Answer {
     } else {
         name.clone()
     };
+    call.demand(|| Verb::Read.on(coracle_recipes::rights::object(queue::FAMILY, &queue))).await?;
     let wanted = Messages { queue, state, generation };
     let selection = QUEUES.selection(&wanted.queue)?;
     if let Some(watching) = watching {

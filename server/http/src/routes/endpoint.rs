@@ -9,6 +9,7 @@ use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use crate::ask::call::Call;
+use crate::routes::access::Access;
 use crate::routes::params::{self, Param};
 use crate::routes::router::Handler;
 use crate::say::problem::Answer;
@@ -280,7 +281,12 @@ impl Endpoint {
         } else {
             &[Code::CrossOriginDenied]
         };
-        let mut all: Vec<Code> = COMMON.iter().chain(foreign).chain(&self.problems).copied().collect();
+        let of_access: &[Code] = match Access::of(&self.method, self.path) {
+            Access::Public => &[],
+            _ => &[Code::Unauthenticated, Code::PermissionDenied, Code::RateLimited, Code::LimitReached],
+        };
+        let mut all: Vec<Code> =
+            COMMON.iter().chain(foreign).chain(of_access).chain(&self.problems).copied().collect();
         // In the order of the table of codes, each once.
         all.sort_by_key(|code| Code::ALL.iter().position(|known| known == code));
         all.dedup();

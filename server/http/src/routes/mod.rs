@@ -4,11 +4,13 @@
 //! share it: semaphores and elections are in `claims`, latches in `counters`, transactions and events in `kv`, members and
 //! `/metrics` and so on in `cluster`.
 
+pub mod access;
 pub mod endpoint;
 pub mod openapi;
 pub mod params;
 pub mod router;
 
+mod auth;
 mod barriers;
 mod claims;
 mod cluster;
@@ -40,6 +42,7 @@ pub fn families() -> Vec<Family> {
         counters::counters(),
         groups::family(),
         fences::family(),
+        auth::family(),
         cluster::cluster_family(),
         cluster::operations_family(),
     ]

@@ -10,6 +10,7 @@ use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
 use crate::routes;
+use crate::routes::access::Access;
 use crate::routes::endpoint::{Body, Content, Endpoint, Family, OUTSIDE};
 use crate::routes::params::{Kind, Param, Where};
 
@@ -25,6 +26,7 @@ const ABOUT: &str = "Keys, sessions and recipes of coordination, over HTTP. Any 
     snake_case, an unknown or doubled one is refused. Durations are `500ms`, `30s`, `1h30m`; a bare number is \
     seconds. Every failure is `application/problem+json` with a `code` for programs; each code has a page at \
     `/problems/{code}`. A path that is not here is 404 `route_not_found`, another method 405 `method_not_allowed`.\
+    \n\nA closed cluster wants a token, a password or a client certificate. `x-right` says what an operation needs.\
     \n\nEvery call takes the headers `traceparent` and `tracestate` of W3C Trace Context, and ignores those that are \
     not valid. The answer to a traced call has the header `traceparent`; its problem and its events have that member.";
 
@@ -70,7 +72,12 @@ pub fn document() -> Value {
         "servers": [{ "url": "/", "description": "The node that serves this document." }],
         "tags": tags.collect::<Vec<_>>(),
         "paths": paths,
-        "components": { "headers": headers(), "parameters": parameters, "responses": problems },
+        "components": { "headers": headers(), "parameters": parameters, "responses": problems, "securitySchemes": {
+            "token": { "type": "http", "scheme": "bearer" },
+            "password": { "type": "http", "scheme": "basic" },
+            "certificate": { "type": "mutualTLS" },
+        } },
+        "security": [{}, { "token": [] }, { "password": [] }, { "certificate": [] }],
         "x-problem-codes": OUTSIDE,
     });
     sorted(schemas.put_into(document))
@@ -151,6 +158,11 @@ fn operation(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
         "parameters": parameters(row),
         "responses": responses(row, schemas, shared),
     });
+    let access = Access::of(&row.method, row.path);
+    operation["x-right"] = access.text().into();
+    if matches!(access, Access::Public | Access::Password) {
+        operation["security"] = json!([]);
+    }
     if !row.more.is_empty() {
         operation["description"] = row.more.into();
     }

@@ -5,9 +5,12 @@ use std::pin::Pin;
 use std::sync::OnceLock;
 
 use coracle_api::{Code, Problem};
+use coracle_app::App;
+use coracle_store::access::Verb;
 use http::Method;
 
 use crate::ask::call::Call;
+use crate::routes::access::Access;
 use crate::routes::params::Where;
 use crate::say::problem::{Answer, Refused};
 use crate::{keys, routes};
@@ -22,10 +25,48 @@ pub type Handled = Pin<Box<dyn Future<Output = Answer> + Send>>;
 /// Keys, whose paths are names: the label of all of them, and where they lead.
 const KEYS: &str = "/v1/kv";
 
+/// One method of one path.
+pub struct Way {
+    pub method: Method,
+    pub route: &'static str,
+    pub access: Access,
+    pub handler: Handler,
+}
+
+impl Way {
+    fn new(method: Method, route: &'static str, handler: Handler) -> Self {
+        Self { access: Access::of(&method, route), method, route, handler }
+    }
+
+    /// Whether its answer shows the state, and not what the log has judged.
+    pub fn reads(&self) -> bool {
+        self.method.is_safe() || self.route.ends_with("/await")
+    }
+
+    /// What gives resources back or keeps them alive is always taken, and so is what operators look at.
+    pub fn frees(&self) -> bool {
+        self.method == Method::DELETE
+            || ["/renew", "/release", "/resign", "/leave", "/ack", "/nack", "/logout"]
+                .iter()
+                .any(|it| self.route.ends_with(it))
+            || matches!(self.route, "/" | "/livez" | "/readyz" | "/metrics" | "/version" | "/v1/cluster")
+    }
+
+    /// Programs configure and purge objects all day: that goes only into a file of its own.
+    pub fn is_audited(&self, app: &App) -> bool {
+        match self.access {
+            Access::Admin => !self.method.is_safe() || self.route == "/v1/snapshot",
+            Access::Password | Access::Cluster(Verb::Configure) => true,
+            Access::Object(Verb::Break | Verb::Purge | Verb::Configure, _) => app.config.audit_log.is_some(),
+            _ => false,
+        }
+    }
+}
+
 /// One path with its methods.
 struct Route {
     path: &'static str,
-    methods: Vec<(Method, Handler)>,
+    methods: Vec<Way>,
     parameters: Vec<(Method, &'static str)>,
 }
 
@@ -33,18 +74,18 @@ struct Route {
 ///
 /// # Errors
 /// `route_not_found`, `method_not_allowed`: as its answer, under the route of the path.
-pub fn lead(method: &Method, path: &str) -> (&'static str, Answer<&'static Handler>) {
+pub fn lead(method: &Method, path: &str) -> (&'static str, Answer<&'static Way>) {
     if is_key(path) {
-        return (KEYS, Ok(keys()));
+        return (KEYS, Ok(keys(method)));
     }
     let Ok(found) = table().at(path) else {
         let detail = format!("there is nothing at this path path={path:?}");
         return ("other", Err(Problem::new(Code::RouteNotFound, detail).into()));
     };
     let Route { path, methods, .. } = found.value;
-    let of = |method: &Method| methods.iter().find(|(known, _)| known == method);
+    let of = |method: &Method| methods.iter().find(|way| way.method == method);
     let taken = of(method).or_else(|| (method == Method::HEAD).then(|| of(&Method::GET)).flatten());
-    (path, taken.map(|(_, handler)| handler).ok_or_else(|| no_method(method, path, methods)))
+    (path, taken.ok_or_else(|| no_method(method, path, methods)))
 }
 
 /// The names of what a request may have in its query.
@@ -53,13 +94,17 @@ pub fn parameters(method: &Method, path: &str) -> Vec<&'static str> {
     all.iter().filter(|(of, _)| of == method).map(|(_, name)| *name).collect()
 }
 
-fn keys() -> &'static Handler {
-    static KEYS: OnceLock<Handler> = OnceLock::new();
-    KEYS.get_or_init(|| Box::new(|call| Box::pin(keys::serve(call))))
+/// Their handler itself refuses other methods.
+fn keys(method: &Method) -> &'static Way {
+    static WAYS: OnceLock<[Way; 5]> = OnceLock::new();
+    let way = |method| Way::new(method, KEYS, Box::new(|call| Box::pin(keys::serve(call))));
+    let ways =
+        WAYS.get_or_init(|| [Method::GET, Method::PUT, Method::DELETE, Method::HEAD, Method::POST].map(way));
+    ways.iter().find(|way| way.method == method).unwrap_or(&ways[4])
 }
 
-fn no_method(method: &Method, path: &str, methods: &[(Method, Handler)]) -> Refused {
-    let mut allowed: Vec<&str> = methods.iter().map(|(method, _)| method.as_str()).collect();
+fn no_method(method: &Method, path: &str, methods: &[Way]) -> Refused {
+    let mut allowed: Vec<&str> = methods.iter().map(|way| way.method.as_str()).collect();
     if let Some(get) = allowed.iter().position(|method| *method == "GET")
         && !allowed.contains(&"HEAD")
     {
@@ -84,7 +129,7 @@ fn table() -> &'static matchit::Router<Route> {
             });
             let in_query = row.params.iter().filter(|param| matches!(param.place, Where::Query));
             paths[place].parameters.extend(in_query.map(|param| (row.method.clone(), param.name)));
-            paths[place].methods.push((row.method, row.handler));
+            paths[place].methods.push(Way::new(row.method, row.path, row.handler));
         }
         let mut table = matchit::Router::new();
         for path in paths {

@@ -119,6 +119,7 @@ pub fn too_large(limit: &str, max: u64, actual: Option<u64>) -> Refused {
 pub fn retry_after(code: Code) -> Option<Duration> {
     match code {
         Code::RateLimited
+        | Code::LimitReached
         | Code::TooManyWaiters
         | Code::TooManyStreams
         | Code::TooManyInFlight

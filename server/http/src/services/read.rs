@@ -31,7 +31,7 @@ pub async fn list(mut call: Call) -> Answer {
     }
     let prefix = call.prefix()?.unwrap_or_default();
     let filter = filter(&mut call, true)?;
-    if let Some(revision) = call.ready(SERVICES.selection("")?).await? {
+    if let Some(revision) = call.ready(SERVICES.selection_under(&prefix)?).await? {
         return Ok(respond::not_modified(revision));
     }
     let (targets, revision) = app::all(&call.edge, &prefix, &filter, super::prometheus::groups).await;

@@ -17,17 +17,7 @@ use crate::server::start;
 static DOCUMENT: LazyLock<Value> = LazyLock::new(resolved);
 
 /// Codes of what is not there yet. A code that some operation answers does not belong here any more.
-const LATER: &[Code] = &[
-    Code::NotImplemented,
-    Code::Unauthenticated,
-    Code::PermissionDenied,
-    Code::UserNotFound,
-    Code::RoleNotFound,
-    Code::LastAdmin,
-    Code::RateLimited,
-    Code::NotAcceptable,
-    Code::IdempotencyInFlight,
-];
+const LATER: &[Code] = &[Code::NotAcceptable, Code::IdempotencyInFlight];
 
 /// The document as it stands in the repository.
 pub fn committed() -> Value {
@@ -240,12 +230,15 @@ async fn parameters_are_those_that_are_known() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     let session = client.post("/v1/sessions?ttl=1h", b"").await.json()["id"].as_str().unwrap().to_owned();
-    let checks = operations().into_iter().map(|(method, path, operation)| {
-        let session = session.clone();
-        tokio::spawn(
-            async move { wrong_parameters(running.address, &session, &method, path, operation).await },
-        )
-    });
+    // That one has no sample, which would be a token that everybody knows.
+    let checks = operations().into_iter().filter(|(_, path, _)| *path != "/v1/auth/init").map(
+        |(method, path, operation)| {
+            let session = session.clone();
+            tokio::spawn(async move {
+                wrong_parameters(running.address, &session, &method, path, operation).await
+            })
+        },
+    );
     let mut wrong = Vec::new();
     for check in checks.collect::<Vec<_>>() {
         wrong.extend(check.await.unwrap());

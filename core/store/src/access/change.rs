@@ -1,0 +1,186 @@
+//! ⑤ Changes of access: those of one entry all or none, and never so that a closed cluster has no administrator.
+//!
+//! They take no part of the quota: who is to make room must get in.
+
+use minicbor::{Decode, Encode};
+
+use super::{Denial, Digest, Kind, Password, Role, Token, User, decoded};
+use crate::command::{Precondition, Principal};
+use crate::ids::{Key, Millis};
+use crate::operations::check_precondition;
+use crate::record::{Cause, ContentType};
+use crate::txn::Txn;
+
+/// Logins of one user. One more ends the oldest.
+pub const LOGINS: usize = 1_000;
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum Change {
+    /// Close the cluster, or open it.
+    #[n(0)]
+    Close(#[n(0)] bool),
+    #[n(1)]
+    Role(#[n(0)] Box<str>, #[n(1)] Role, #[n(2)] Precondition),
+    /// Another password ends its logins.
+    #[n(2)]
+    User(#[n(0)] Box<str>, #[n(1)] User, #[n(2)] Precondition),
+    /// Good for so long from now on. If it is there with this digest it stays as it is, so that this can be repeated.
+    #[n(3)]
+    Token(#[n(0)] Box<str>, #[n(1)] Token, #[n(2)] Option<Millis>, #[n(3)] Precondition),
+    /// A role is taken from all that have it; the tokens of a user go with it.
+    #[n(4)]
+    Remove(#[n(0)] Kind, #[n(1)] Box<str>),
+    /// A token for the user who asks, if its password is still this one.
+    #[n(5)]
+    Login(#[n(0)] Password, #[n(1)] Digest, #[n(2)] Millis),
+    #[n(6)]
+    Logout(#[n(0)] Digest),
+    /// Of the user who asks: if it is still the first, the second.
+    #[n(7)]
+    Password(#[n(0)] Password, #[n(1)] Password),
+    /// Nothing, if nobody has a name here yet.
+    #[n(8)]
+    First,
+}
+
+impl Change {
+    /// Whether it concerns only the user who asks.
+    pub(super) fn is_own(&self) -> bool {
+        matches!(self, Self::Login(..) | Self::Logout(_) | Self::Password(..))
+    }
+}
+
+impl Txn<'_> {
+    pub(crate) fn change_access(&mut self, who: &Principal, changes: Vec<Change>) -> Result<(), Denial> {
+        let is_own = changes.iter().all(Change::is_own);
+        changes.into_iter().try_for_each(|change| apply(self, who, change))?;
+        let policy = &self.state.policy;
+        if !is_own && policy.is_closed() && !policy.has_admin() { Err(Denial::LastAdmin) } else { Ok(()) }
+    }
+}
+
+fn apply(txn: &mut Txn<'_>, who: &Principal, change: Change) -> Result<(), Denial> {
+    match change {
+        Change::First if txn.state.policy.is_empty() => {}
+        Change::First => return Err(Denial::Other(Kind::Closed, "".into())),
+        Change::Close(true) => keep(txn, Kind::Closed.key(""), &()),
+        Change::Close(false) => drop(txn.delete(&Kind::Closed.key(""), Cause::Command)),
+        Change::Role(name, role, precondition) => {
+            let key = expected(txn, Kind::Role, &name, precondition)?;
+            keep(txn, key, &role);
+        }
+        Change::User(name, user, precondition) => {
+            expected(txn, Kind::User, &name, precondition)?;
+            user.roles.iter().try_for_each(|role| there(txn, Kind::Role, role).map(drop))?;
+            keep_user(txn, &name, &user);
+        }
+        Change::Token(name, token, ttl, precondition) => {
+            if let Some(bearer) = txn.state.policy.bearer(&token.digest) {
+                let is_same = bearer.key == Kind::Token.key(&name);
+                return if is_same { Ok(()) } else { Err(Denial::Other(Kind::Login, name)) };
+            }
+            let key = expected(txn, Kind::Token, &name, precondition)?;
+            token.roles.iter().try_for_each(|role| there(txn, Kind::Role, role).map(drop))?;
+            token.user.iter().try_for_each(|user| there(txn, Kind::User, user).map(drop))?;
+            let made = txn.now();
+            keep(txn, key, &Token { made, expires: ttl.map(|ttl| made.after(ttl)), ..token });
+        }
+        Change::Remove(kind, name) => remove(txn, kind, &name)?,
+        Change::Login(password, digest, ttl) => login(txn, proven(txn, who, password)?, digest, ttl),
+        Change::Logout(digest) => {
+            let bearer = txn.state.policy.bearer(&digest).filter(|it| it.principal == *who);
+            let is_login = |key: &Key| matches!(Kind::of(key), Some((Kind::Login, _)));
+            if let Some(key) = bearer.map(|it| it.key.clone()).filter(is_login) {
+                txn.delete(&key, Cause::Command);
+            }
+        }
+        Change::Password(before, password) => {
+            let name = proven(txn, who, before)?;
+            let roles = txn.state.policy.roles_of(who).map(|(name, _)| name.into()).collect();
+            keep_user(txn, name, &User { roles, password: Some(password) });
+        }
+    }
+    Ok(())
+}
+
+/// The name of the user who asks, if it has this password.
+fn proven<'w>(txn: &Txn<'_>, who: &'w Principal, password: Password) -> Result<&'w str, Denial> {
+    who.user_name().filter(|_| txn.state.policy.password(who) == Some(password)).ok_or(Denial::Stranger)
+}
+
+fn keep_user(txn: &mut Txn<'_>, name: &str, user: &User) {
+    if txn.state.policy.password(&Principal::user(name)) != user.password {
+        end_tokens(txn, logins(name), |_| true);
+    }
+    keep(txn, Kind::User.key(name), user);
+}
+
+fn login(txn: &mut Txn<'_>, user: &str, digest: Digest, ttl: Millis) {
+    let made = txn.now();
+    let too_many = (txn.view().front(logins(user)).count() + 1).saturating_sub(LOGINS);
+    for (place, (key, token)) in all::<Token>(txn, logins(user)).into_iter().enumerate() {
+        if place < too_many || token.expires <= Some(made) {
+            txn.delete(&key, Cause::SessionExpired);
+        }
+    }
+    let token =
+        Token { digest, user: Some(user.into()), roles: Vec::new(), made, expires: Some(made.after(ttl)) };
+    keep(txn, logins(user).within(&[format!("{:016x}", txn.revision().0).as_bytes()]), &token);
+}
+
+fn remove(txn: &mut Txn<'_>, kind: Kind, name: &str) -> Result<(), Denial> {
+    let key = there(txn, kind, name)?;
+    txn.delete(&key, Cause::Command);
+    if kind == Kind::User {
+        end_tokens(txn, logins(name), |_| true);
+        end_tokens(txn, Kind::Token.key(""), |token| token.user.as_deref() == Some(name));
+    } else if kind == Kind::Role {
+        for (key, mut user) in all::<User>(txn, Kind::User.key("")) {
+            user.roles.retain(|role| **role != *name);
+            keep(txn, key, &user);
+        }
+        for (key, mut token) in all::<Token>(txn, Kind::Token.key("")) {
+            token.roles.retain(|role| **role != *name);
+            keep(txn, key, &token);
+        }
+    }
+    Ok(())
+}
+
+/// What the logins of a user begin with.
+fn logins(user: &str) -> Key {
+    Kind::Login.key(user).within(&[&[0]])
+}
+
+fn end_tokens(txn: &mut Txn<'_>, prefix: Key, ends: impl Fn(&Token) -> bool) {
+    for (key, token) in all::<Token>(txn, prefix) {
+        if ends(&token) {
+            txn.delete(&key, Cause::Command);
+        }
+    }
+}
+
+fn all<T: for<'b> Decode<'b, ()>>(txn: &Txn<'_>, prefix: Key) -> Vec<(Key, T)> {
+    txn.view().front(prefix).map(|(key, record)| (key.clone(), decoded(&record.value))).collect()
+}
+
+/// Write a key, unless it says this already.
+fn keep(txn: &mut Txn<'_>, key: Key, value: &impl Encode<()>) {
+    let value = minicbor::to_vec(value).expect("writing to memory cannot fail");
+    if txn.get(&key).is_none_or(|record| *record.value != *value) {
+        txn.put(key, value.into(), ContentType::Binary, None);
+    }
+}
+
+fn there(txn: &Txn<'_>, kind: Kind, name: &str) -> Result<Key, Denial> {
+    expected(txn, kind, name, Precondition::Present)
+}
+
+fn expected(txn: &Txn<'_>, kind: Kind, name: &str, precondition: Precondition) -> Result<Key, Denial> {
+    let key = kind.key(name);
+    match (check_precondition(&key, precondition, txn.get(&key)), precondition) {
+        (Ok(()), _) => Ok(key),
+        (Err(_), Precondition::Present) => Err(Denial::Missing(kind, name.into())),
+        (Err(_), _) => Err(Denial::Other(kind, name.into())),
+    }
+}

@@ -1,0 +1,191 @@
+//! An index over the keys of access: who is known, by what, and with which rights. Says nothing that the keys do not say.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use super::tally::Tallies;
+use super::{CLUSTER, Denial, Digest, Kind, Password, Rights, Role, Token, User, decoded};
+use crate::command::Principal;
+use crate::ids::{Family, Key, Timestamp};
+use crate::mvcc::Keys;
+use crate::record::Record;
+
+/// Whom a token speaks for.
+#[derive(Debug, Clone)]
+pub struct Bearer {
+    pub principal: Principal,
+    pub expires: Option<Timestamp>,
+    /// Where the token lies.
+    pub key: Key,
+}
+
+/// A user, or a token with roles of its own.
+struct Holder {
+    roles: Vec<Box<str>>,
+    password: Option<Password>,
+    expires: Option<Timestamp>,
+    /// Worked out when they are first asked for. They are others, by their address, once anything of them has changed.
+    rights: OnceLock<Arc<Rights>>,
+}
+
+/// See the module.
+pub struct Policy {
+    is_closed: bool,
+    roles: BTreeMap<Box<str>, Role>,
+    holders: BTreeMap<Principal, Holder>,
+    bearers: BTreeMap<Digest, Bearer>,
+    tallies: Tallies,
+    all: Arc<Rights>,
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        Self {
+            is_closed: false,
+            roles: BTreeMap::new(),
+            holders: BTreeMap::new(),
+            bearers: BTreeMap::new(),
+            tallies: Tallies::default(),
+            all: Arc::new(Rights::all()),
+        }
+    }
+}
+
+impl Policy {
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// Whether nobody has a name here.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.holders.is_empty()
+    }
+
+    #[must_use]
+    pub fn knows(&self, who: &Principal) -> bool {
+        self.holders.contains_key(who)
+    }
+
+    #[must_use]
+    pub fn bearer(&self, digest: &Digest) -> Option<&Bearer> {
+        self.bearers.get(digest)
+    }
+
+    #[must_use]
+    pub fn password(&self, who: &Principal) -> Option<Password> {
+        self.holders.get(who)?.password
+    }
+
+    pub fn roles_of(&self, who: &Principal) -> impl Iterator<Item = (&str, &Role)> + use<'_> {
+        let names = self.holders.get(who).into_iter().flat_map(|holder| &holder.roles);
+        names.filter_map(|name| Some((&**name, self.roles.get(name)?)))
+    }
+
+    /// What lies under the names that a role may write, if it has a limit of that.
+    #[must_use]
+    pub fn bytes_of(&self, role: &str) -> Option<u64> {
+        self.tallies.of(role)
+    }
+
+    /// What somebody may do; `None` of a stranger to a cluster that is closed.
+    #[must_use]
+    pub fn rights(&self, who: &Principal, now: Timestamp) -> Option<&Arc<Rights>> {
+        if !self.is_closed || &*who.0 == CLUSTER {
+            return Some(&self.all);
+        }
+        let holder = self.holders.get(who).filter(|it| it.expires.is_none_or(|end| now < end))?;
+        let rights = || Rights::of(&self.roles_of(who).map(|(_, role)| role).collect::<Vec<_>>());
+        Some(holder.rights.get_or_init(|| Arc::new(rights())))
+    }
+
+    /// Whether somebody can change all this, and will not cease to by the passing of time.
+    pub(super) fn has_admin(&self) -> bool {
+        let mut lasting = self.holders.iter().filter(|(_, holder)| holder.expires.is_none());
+        lasting.any(|(who, _)| self.roles_of(who).any(|(_, role)| role.is_admin()))
+    }
+
+    /// Refuse more bytes to whoever has a role that has no room for them.
+    pub(crate) fn make_room(&self, who: &Principal, bytes: u64) -> Result<(), Denial> {
+        if self.tallies.is_empty() || !self.is_closed {
+            return Ok(());
+        }
+        let is_full = |name, most: &u64| self.tallies.of(name).unwrap_or(0).saturating_add(bytes) > *most;
+        let full =
+            self.roles_of(who).find_map(|(name, role)| role.limits.bytes.filter(|most| is_full(name, most)));
+        full.map_or(Ok(()), |most| Err(Denial::Limit("bytes".into(), most)))
+    }
+
+    /// Of keys that were there before it.
+    pub(crate) fn of(keys: &Keys) -> Self {
+        let mut policy = Self::default();
+        for (key, record) in keys.front(Key::new(Family::ACCESS, &[])) {
+            policy.replaced(key, None, Some(record), keys);
+        }
+        policy
+    }
+
+    /// Follow a change of one key, which `keys` has already.
+    pub(crate) fn replaced(
+        &mut self,
+        key: &Key,
+        previous: Option<&Record>,
+        record: Option<&Record>,
+        keys: &Keys,
+    ) {
+        if key.family() != Family::ACCESS {
+            return self.tallies.replaced(key, previous, record);
+        }
+        let Some((kind, name)) = Kind::of(key) else { return };
+        let value = record.map(|record| &*record.value);
+        match kind {
+            Kind::Closed => self.is_closed = value.is_some(),
+            Kind::Role => self.set_role(name, value.map(decoded), keys),
+            Kind::User => {
+                let holder = |User { roles, password }| Holder {
+                    roles,
+                    password,
+                    expires: None,
+                    rights: OnceLock::new(),
+                };
+                self.set_holder(Principal::user(name), value.map(decoded).map(holder));
+            }
+            Kind::Token | Kind::Login => {
+                if let Some(previous) = previous {
+                    self.bearers.remove(&decoded::<Token>(&previous.value).digest);
+                }
+                self.set_token(key, name, value.map(decoded));
+            }
+        }
+    }
+
+    fn set_role(&mut self, name: &str, role: Option<Role>, keys: &Keys) {
+        self.tallies.set(name, role.as_ref(), keys);
+        match role {
+            Some(role) => self.roles.insert(name.into(), role),
+            None => self.roles.remove(name),
+        };
+        for holder in self.holders.values_mut().filter(|it| it.roles.iter().any(|role| **role == *name)) {
+            holder.rights.take();
+        }
+    }
+
+    fn set_token(&mut self, key: &Key, name: &str, token: Option<Token>) {
+        let mut holder = None;
+        if let Some(Token { digest, user, roles, expires, .. }) = token {
+            let principal = user.as_deref().map_or_else(|| Principal::token(name), Principal::user);
+            self.bearers.insert(digest, Bearer { principal, expires, key: key.clone() });
+            holder =
+                user.is_none().then(|| Holder { roles, password: None, expires, rights: OnceLock::new() });
+        }
+        self.set_holder(Principal::token(name), holder);
+    }
+
+    fn set_holder(&mut self, who: Principal, holder: Option<Holder>) {
+        match holder {
+            Some(holder) => self.holders.insert(who, holder),
+            None => self.holders.remove(&who),
+        };
+    }
+}

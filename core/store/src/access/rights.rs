@@ -1,0 +1,85 @@
+//! What one principal may do: the rules of all its roles, as ranges that are searched.
+
+use super::{Limits, Names, Need, Role, Rule, Verb};
+use crate::ids::{Family, Key};
+
+/// Ranges of keys in order, none touching another.
+#[derive(Debug, Default)]
+pub(super) struct Spans(pub Vec<(Key, Key)>);
+
+impl Spans {
+    pub fn of(names: impl Iterator<Item = Names>) -> Self {
+        let mut all: Vec<_> = names.map(|names| (names.first().clone(), names.end())).collect();
+        all.sort_unstable();
+        let mut spans: Vec<(Key, Key)> = Vec::new();
+        for (start, end) in all {
+            match spans.last_mut() {
+                Some((_, last)) if start <= *last => *last = end.max(last.clone()),
+                _ => spans.push((start, end)),
+            }
+        }
+        Self(spans)
+    }
+
+    fn cover(&self, names: &Names) -> bool {
+        let first = names.first();
+        let Some((_, end)) = self.0[..self.0.partition_point(|(start, _)| start <= first)].last() else {
+            return false;
+        };
+        if let Names::One(key) = names { key < end } else { names.end() <= *end }
+    }
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Rights {
+    is_admin: bool,
+    by_verb: [Spans; Verb::ALL.len()],
+    /// Of each the greatest that one of its roles has. Bytes are counted by role, and not here.
+    pub limits: Limits,
+}
+
+impl Rights {
+    /// Of everybody in a cluster that is open.
+    #[must_use]
+    pub fn all() -> Self {
+        Self { is_admin: true, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn of(roles: &[&Role]) -> Self {
+        let rules = || roles.iter().flat_map(|role| &role.rules);
+        let spans = |verb| Spans::of(rules().filter(|rule| rule.allows(verb)).flat_map(Rule::spread));
+        let most =
+            |limit: fn(&Limits) -> Option<u64>| roles.iter().filter_map(|role| limit(&role.limits)).max();
+        Self {
+            is_admin: roles.iter().any(|role| role.is_admin()),
+            by_verb: Verb::ALL.map(spans),
+            limits: Limits {
+                rate: most(|it| it.rate),
+                streams: most(|it| it.streams),
+                waits: most(|it| it.waits),
+                sessions: most(|it| it.sessions),
+                bytes: None,
+            },
+        }
+    }
+
+    #[must_use]
+    pub fn is_admin(&self) -> bool {
+        self.is_admin
+    }
+
+    /// Whether every name that it asks for is allowed, by one rule or by several.
+    #[must_use]
+    pub fn allow(&self, need: &Need) -> bool {
+        self.is_admin || self.by_verb[need.verb as usize].cover(&need.names)
+    }
+}
+
+impl Role {
+    #[must_use]
+    pub fn is_admin(&self) -> bool {
+        self.rules.iter().any(|rule| rule.verbs.has(Verb::Admin) && rule.names == Names::all(Family::ANY))
+    }
+}

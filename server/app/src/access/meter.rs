@@ -1,0 +1,116 @@
+//! What each principal takes of this node: requests a second, streams, waits. Counted only for those that have a limit.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use coracle_store::Principal;
+use tokio::time::Instant;
+
+use super::{Pass, reached};
+use crate::{App, Fault};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// What stays for a while.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Counted {
+    Stream,
+    Wait,
+}
+
+#[derive(Default)]
+struct Meter {
+    /// When the requests so far would have been made, at the rate that is allowed.
+    paid_until: Option<Instant>,
+    open: [u64; 2],
+}
+
+#[derive(Default, Clone)]
+pub(super) struct Meters(Arc<Mutex<All>>);
+
+#[derive(Default)]
+struct All {
+    meters: BTreeMap<Principal, Meter>,
+    /// With so many, those that say nothing any more are forgotten.
+    crowd: usize,
+}
+
+impl Meters {
+    fn lock(&self) -> MutexGuard<'_, All> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with<T>(&self, who: &Principal, look: impl FnOnce(&mut Meter) -> T) -> T {
+        let mut all = self.lock();
+        if let Some(meter) = all.meters.get_mut(who) {
+            return look(meter);
+        }
+        if all.meters.len() >= all.crowd {
+            let now = Some(Instant::now());
+            all.meters.retain(|_, meter| meter.open != [0, 0] || meter.paid_until > now);
+            all.crowd = 2 * all.meters.len() + 64;
+        }
+        look(all.meters.entry(who.clone()).or_default())
+    }
+}
+
+/// One of a principal's streams or waits; given back on drop.
+pub(super) struct Place(Meters, Principal, Counted);
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.with(&self.1, |meter| meter.open[self.2 as usize] -= 1);
+    }
+}
+
+impl Pass {
+    /// Count a request. Those of one second may come at once. What `frees` something is always taken, and not counted.
+    ///
+    /// # Errors
+    /// `rate_limited`.
+    pub fn count_request(&self, app: &App, frees: impl FnOnce() -> bool) -> Result<(), Fault> {
+        let Some(rate) = self.known.as_ref().and_then(|known| known.granted().rights.limits.rate) else {
+            return Ok(());
+        };
+        if frees() {
+            return Ok(());
+        }
+        let (now, each) = (Instant::now(), SECOND / u32::try_from(rate).unwrap_or(u32::MAX).max(1));
+        app.gate.meters.with(&self.principal, |meter| {
+            let until = meter.paid_until.map_or(now, |until| until.max(now)) + each;
+            if until > now + SECOND {
+                return Err(reached("rate", rate));
+            }
+            meter.paid_until = Some(until);
+            Ok(())
+        })
+    }
+
+    /// Count the call as a stream or a wait, once, for as long as this pass lives.
+    ///
+    /// # Errors
+    /// `limit_reached`.
+    pub fn count(&self, app: &App, counted: Counted) -> Result<(), Fault> {
+        let Some(known) = &self.known else { return Ok(()) };
+        let mut granted = known.granted();
+        let limits = granted.rights.limits;
+        let (word, most) =
+            if counted == Counted::Stream { ("streams", limits.streams) } else { ("waits", limits.waits) };
+        let Some(most) = most.filter(|_| granted.place.as_ref().is_none_or(|place| place.2 != counted))
+        else {
+            return Ok(());
+        };
+        let meters = &app.gate.meters;
+        meters.with(&self.principal, |meter| {
+            let open = &mut meter.open[counted as usize];
+            if *open >= most {
+                return Err(reached(word, most));
+            }
+            *open += 1;
+            Ok(())
+        })?;
+        granted.place = Some(Place(meters.clone(), self.principal.clone(), counted));
+        Ok(())
+    }
+}

@@ -1,0 +1,234 @@
+//! ② A pass: who asks, and all that the call has been allowed, so that it can be asked again.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use coracle_raft::world;
+use coracle_store::access::{Denial, Digest, Need, Password, Rights, Use};
+use coracle_store::{Principal, Refusal, Session, SessionId, Store, Timestamp, session};
+
+use super::meter::Place;
+use super::{Sight, denied, stranger};
+use crate::refusal::refused;
+use crate::{App, Fault};
+
+/// See the module. Clones are the same pass.
+#[derive(Clone)]
+pub struct Pass {
+    pub principal: Principal,
+    /// `None` of a stranger in an open cluster, who may do everything until that is closed.
+    pub(super) known: Option<Arc<Known>>,
+}
+
+pub(super) struct Known {
+    pub basis: Basis,
+    pub expires: Option<Timestamp>,
+    granted: Mutex<Granted>,
+}
+
+/// What has proven the principal. The pass ends with it.
+#[derive(Clone, Copy)]
+pub(super) enum Basis {
+    Token(Digest),
+    Password(Password),
+    Certificate,
+}
+
+pub(super) struct Granted {
+    /// By which the wants were last judged.
+    pub rights: Arc<Rights>,
+    wants: Vec<Want>,
+    pub place: Option<Place>,
+}
+
+/// What a call asks of its pass.
+#[derive(Debug, Clone)]
+pub enum Want {
+    Right(Need),
+    Session(SessionId, Use),
+}
+
+impl From<Need> for Want {
+    fn from(need: Need) -> Self {
+        Self::Right(need)
+    }
+}
+
+impl Known {
+    pub fn granted(&self) -> MutexGuard<'_, Granted> {
+        self.granted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Basis {
+    /// The rights of a principal for as long as this proves it, and when that ends by itself.
+    fn rights<'a>(&self, store: &'a Store, who: &Principal) -> Option<(&'a Arc<Rights>, Option<Timestamp>)> {
+        let policy = store.policy();
+        let expires = match self {
+            Self::Token(digest) => policy.bearer(digest).filter(|it| it.principal == *who)?.expires,
+            Self::Password(password) if policy.password(who) != Some(*password) => return None,
+            Self::Password(_) | Self::Certificate => None,
+        };
+        if expires.is_some_and(|end| end <= world::wall().max(store.now())) {
+            return None;
+        }
+        Some((policy.rights(who, store.now())?, expires))
+    }
+}
+
+impl Pass {
+    /// Of somebody who has proven nothing. It is good for nothing in a cluster that is closed.
+    #[must_use]
+    pub fn stranger(principal: Principal) -> Self {
+        Self { principal, known: None }
+    }
+
+    pub(super) fn known(store: &Store, principal: Principal, basis: Basis) -> Option<Self> {
+        let (rights, expires) = basis.rights(store, &principal)?;
+        Some(Self::with(principal, basis, expires, rights.clone()))
+    }
+
+    fn with(principal: Principal, basis: Basis, expires: Option<Timestamp>, rights: Arc<Rights>) -> Self {
+        let granted = Mutex::new(Granted { rights, wants: Vec::new(), place: None });
+        Self { principal, known: Some(Arc::new(Known { basis, expires, granted })) }
+    }
+
+    /// Another pass of the same caller, which has been allowed nothing yet: for one of many things on one stream.
+    #[must_use]
+    pub fn another(&self) -> Self {
+        let Some(known) = &self.known else { return self.clone() };
+        Self::with(self.principal.clone(), known.basis, known.expires, known.granted().rights.clone())
+    }
+
+    #[must_use]
+    pub fn is_stranger(&self) -> bool {
+        self.known.is_none()
+    }
+
+    /// What it shows of things that have no name to ask for, as of its last check.
+    #[must_use]
+    pub fn sight(&self) -> Sight {
+        Sight::new(self.principal.clone(), self.known.as_ref().map(|known| known.granted().rights.clone()))
+    }
+
+    /// Ask for something. From now on the pass is good only as long as it is allowed that.
+    ///
+    /// # Errors
+    /// It is not allowed, or nobody could be asked.
+    pub async fn demand(&self, app: &App, want: impl Into<Want>) -> Result<(), Fault> {
+        let Some(known) = &self.known else { return Ok(()) };
+        let want = want.into();
+        let rights = known.granted().rights.clone();
+        let is_allowed = match &want {
+            Want::Right(need) => rights.allow(need),
+            Want::Session(..) if rights.is_admin() => true,
+            // One that is not known here may have just been opened by another.
+            Want::Session(id, how) => app.node.read(|store| {
+                store
+                    .session(*id)
+                    .is_some_and(|it| store.judge(&self.principal, &rights).uses(it, *how).is_ok())
+            }),
+        };
+        if !is_allowed {
+            Box::pin(self.insist(app, known, &want)).await?;
+        }
+        known.granted().wants.push(want);
+        Ok(())
+    }
+
+    async fn insist(&self, app: &App, known: &Known, want: &Want) -> Result<(), Fault> {
+        self.confirm(app).await?;
+        let rights = known.granted().rights.clone();
+        app.node.read(|store| {
+            // Of one that is only looked at, even that it was is its owner's business.
+            if let Want::Session(id, Use::Look) = want
+                && !rights.is_admin()
+                && store.session(*id).is_none()
+                && ended(store, *id)
+                    .is_none_or(|it| store.judge(&self.principal, &rights).uses(&it, Use::Look).is_err())
+            {
+                return Err(crate::session::not_found(&id.to_string()));
+            }
+            self.judge(store, &rights, want)
+        })
+    }
+
+    /// Whether it is still good, by all that was acknowledged anywhere before: for what is done beside the log.
+    ///
+    /// # Errors
+    /// It is not, or nobody could be asked.
+    pub async fn confirm(&self, app: &App) -> Result<(), Fault> {
+        app.node.unless_cut_off(app.barrier(app.deadline())).await?;
+        self.check(app)
+    }
+
+    /// Whether it is still good, as far as this node knows.
+    ///
+    /// # Errors
+    /// Its proof has ended, or something that it was allowed is not any more.
+    pub fn check(&self, app: &App) -> Result<(), Fault> {
+        app.node.read(|store| {
+            if !store.policy().is_closed() && self.known.is_none() {
+                return Ok(());
+            }
+            let known = self.known.as_ref().ok_or_else(|| denied(&Denial::Stranger))?;
+            let Some((rights, _)) = known.basis.rights(store, &self.principal) else {
+                let ended =
+                    stranger("the token, password or user of this call has expired or was taken away");
+                return if store.policy().is_closed() { Err(ended) } else { Ok(()) };
+            };
+            let mut granted = known.granted();
+            if !Arc::ptr_eq(rights, &granted.rights) {
+                granted.wants.iter().try_for_each(|want| self.judge(store, rights, want))?;
+                granted.rights = rights.clone();
+            }
+            Ok(())
+        })
+    }
+
+    /// Judge a transaction of etcd's that does not enter the log, once this node is where it may look.
+    ///
+    /// # Errors
+    /// A part of it is not allowed.
+    pub fn check_etcd(&self, app: &App, transaction: &coracle_store::etcd::Transaction) -> Result<(), Fault> {
+        self.check(app)?;
+        let Some(rights) = self.known.as_ref().map(|known| known.granted().rights.clone()) else {
+            return Ok(());
+        };
+        app.node.read(|store| {
+            store
+                .judge(&self.principal, &rights)
+                .etcd(transaction)
+                .map_err(|it| refused(&it, store.revision()))
+        })
+    }
+
+    fn judge(&self, store: &Store, rights: &Rights, want: &Want) -> Result<(), Fault> {
+        let judge = store.judge(&self.principal, rights);
+        let verdict = match want {
+            Want::Right(need) => judge.need(need.clone()),
+            Want::Session(id, how) => judge.session(*id, *how),
+        };
+        verdict.map_err(|refusal| match (want, refusal) {
+            (Want::Session(id, Use::Look), Refusal::SessionExpired(_)) => {
+                crate::session::not_found(&id.to_string())
+            }
+            (_, refusal) => refused(&refusal, store.revision()),
+        })
+    }
+}
+
+/// A session that has ended, as history has it.
+fn ended(store: &Store, id: SessionId) -> Option<Session> {
+    let (_, _, event) = store.key_history(&session::key(id)).next()?;
+    Session::decode(&event.previous.as_ref()?.value).ok()
+}
+
+impl App {
+    /// Whether somebody may keep alive all that hangs on a session, whosever that is.
+    pub(crate) fn may_keep(&self, who: &Principal, session: SessionId) -> bool {
+        self.node.read(|store| {
+            let rights = store.policy().rights(who, store.now());
+            rights.is_some_and(|it| it.is_admin() || store.judge(who, it).holds(session, false).is_ok())
+        })
+    }
+}

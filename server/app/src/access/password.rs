@@ -1,0 +1,253 @@
+//! Passwords: hashed by argon2id on the node that is asked, one at a time and away from the log.
+//!
+//! What is cheap comes first: who has failed too often is told to wait, and the right password is remembered, as a keyed
+//! hash in memory, so that those who send it with each request pay once. A name that nobody has costs as much as any.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use argon2::{Algorithm, Argon2, Params, Version};
+use coracle_api::Code;
+use coracle_api::auth::Secret;
+use coracle_raft::world;
+use coracle_store::Principal;
+use coracle_store::access::Password;
+use ring::hmac;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::identify::digest;
+use super::{Visitor, stranger};
+use crate::{App, Fault};
+
+pub const PASSWORD_BYTES: usize = 1_024;
+/// OWASP's choice for argon2id. Each hash says its own, so they can rise.
+const KIBIBYTES: u32 = 19 * 1024;
+const PASSES: u32 = 2;
+/// Failures from one address that cost no wait: with one name, and with all. Then it doubles from a second to a minute.
+const FREE_OF_NAME: u32 = 5;
+const FREE_OF_ADDRESS: u32 = 20;
+const LONGEST_WAIT: Duration = Duration::from_mins(1);
+const FORGOTTEN_AFTER: Duration = Duration::from_mins(15);
+/// Callers that wait for their turn.
+const WAITING: usize = 256;
+
+pub(super) struct Passwords {
+    memory: Mutex<Memory>,
+    turn: Arc<Semaphore>,
+    waiting: AtomicUsize,
+}
+
+impl Default for Passwords {
+    fn default() -> Self {
+        Self { memory: Mutex::default(), turn: Arc::new(Semaphore::new(1)), waiting: AtomicUsize::new(0) }
+    }
+}
+
+type Turn = Option<OwnedSemaphorePermit>;
+
+/// Where attempts come from, and a hash of the name that they are for; without one, all of them.
+type Source = (Option<IpAddr>, Option<u64>);
+
+#[derive(Default)]
+struct Memory {
+    right: BTreeMap<Principal, (Password, hmac::Key, hmac::Tag)>,
+    /// How many, and when the last was.
+    failures: BTreeMap<Source, (u32, Instant)>,
+    /// With so many, the old ones are forgotten.
+    crowd: usize,
+}
+
+impl Memory {
+    fn check_wait(&self, source: Source) -> Result<(), Fault> {
+        let free = if source.1.is_some() { FREE_OF_NAME } else { FREE_OF_ADDRESS };
+        let Some((count, last)) = self.failures.get(&source).filter(|(count, _)| *count >= free) else {
+            return Ok(());
+        };
+        let left =
+            Duration::from_secs(1 << (count - free).min(6)).min(LONGEST_WAIT).saturating_sub(last.elapsed());
+        if left.is_zero() {
+            return Ok(());
+        }
+        let seconds = left.as_secs() + 1;
+        let detail = format!("too many wrong passwords from this address retry_after={seconds}s");
+        Err(Fault::new(Code::RateLimited, detail).with("limit", "passwords").with("retry_after", seconds))
+    }
+
+    fn fail(&mut self, source: Source) {
+        if self.failures.len() >= self.crowd {
+            self.failures.retain(|_, (_, last)| last.elapsed() < FORGOTTEN_AFTER);
+            self.crowd = 2 * self.failures.len() + 64;
+        }
+        let before = self.failures.get(&source).filter(|(_, last)| last.elapsed() < FORGOTTEN_AFTER);
+        self.failures.insert(source, (before.map_or(1, |(count, _)| count + 1), Instant::now()));
+    }
+
+    /// Whether it is the right one, if that is known without hashing. A no counts as a failure at once: otherwise any
+    /// number could be tried while one is hashed.
+    fn recall(
+        &mut self,
+        source: Source,
+        who: &Principal,
+        stored: Option<Password>,
+        given: &Secret,
+    ) -> Option<bool> {
+        let (_, key, tag) = self.right.get(who).filter(|(of, ..)| Some(*of) == stored)?;
+        let is_right = hmac::verify(key, given.0.as_bytes(), tag.as_ref()).is_ok();
+        if !is_right {
+            self.fail(source);
+        }
+        Some(is_right)
+    }
+}
+
+impl Passwords {
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Waiting<'a>(&'a AtomicUsize);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A machine has a whole network of IPv6.
+fn source(visitor: &Visitor, user: &str) -> Source {
+    let address = visitor.from.map(|address| match address {
+        IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+        IpAddr::V4(_) => address,
+    });
+    (address, Some(xxhash_rust::xxh3::xxh3_64(user.as_bytes())))
+}
+
+pub(super) fn wrong() -> Fault {
+    stranger("no user has this name and password")
+}
+
+impl App {
+    fn password_of(&self, who: &Principal) -> Option<Password> {
+        self.node.read(|store| store.policy().password(who))
+    }
+
+    /// Whether the user's password has been found right here: then nothing is gained by catching up first.
+    pub(super) fn remembers_password(&self, user: &str) -> bool {
+        let who = Principal::user(user);
+        let stored = self.password_of(&who);
+        self.gate.passwords.memory().right.get(&who).is_some_and(|(of, ..)| Some(*of) == stored)
+    }
+
+    /// The stored form of the user's password, if it is this one. It may have been changed at another node a moment ago.
+    pub(super) async fn verify_newest(
+        &self,
+        visitor: &Visitor,
+        user: &str,
+        given: &Secret,
+    ) -> Result<Password, Fault> {
+        let before = self.password_of(&Principal::user(user));
+        let verdict = self.verify(visitor, user, given).await;
+        if verdict.as_ref().is_err_and(|fault| fault.code == Code::Unauthenticated) {
+            self.node.unless_cut_off(self.barrier(self.deadline())).await?;
+            if self.password_of(&Principal::user(user)) != before {
+                return self.verify(visitor, user, given).await;
+            }
+        }
+        verdict
+    }
+
+    async fn verify(&self, visitor: &Visitor, user: &str, given: &Secret) -> Result<Password, Fault> {
+        let passwords = &self.gate.passwords;
+        let (who, source) = (Principal::user(user), source(visitor, user));
+        let (stored, all) = (self.password_of(&who), (source.0, None));
+        let recalled = {
+            let mut memory = passwords.memory();
+            memory.check_wait(source)?;
+            let recalled = memory.recall(source, &who, stored, given);
+            if recalled == Some(true) {
+                return stored.ok_or_else(wrong);
+            }
+            memory.check_wait(all)?;
+            recalled
+        };
+        let _waiting = Waiting(&passwords.waiting);
+        if passwords.waiting.fetch_add(1, Ordering::Relaxed) >= WAITING {
+            return Err(Fault::new(Code::Overloaded, "too many passwords wait to be checked"));
+        }
+        let turn = passwords.turn.clone().acquire_owned().await.ok();
+        {
+            let mut memory = passwords.memory();
+            if recalled.is_none() {
+                memory.check_wait(source)?;
+                match memory.recall(source, &who, stored, given) {
+                    Some(true) => return stored.ok_or_else(wrong),
+                    Some(false) => {}
+                    // Before it is known: a caller may leave, and the work goes on.
+                    None => memory.fail(source),
+                }
+            }
+            memory.check_wait(all)?;
+            memory.fail(all);
+        }
+        let (hashed, _turn) = hash(stored.unwrap_or_else(blank), given, turn).await?;
+        // Through a second hash, so that the time of the comparison tells nothing of the first.
+        let stored = stored.filter(|it| digest(&*it.hash) == digest(&*hashed.hash)).ok_or_else(wrong)?;
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &world::random::<[u8; 32]>());
+        let tag = hmac::sign(&key, given.0.as_bytes());
+        let mut memory = passwords.memory();
+        memory.right.insert(who, (stored, key, tag));
+        memory.failures.remove(&source);
+        if let Some((count, _)) = memory.failures.get_mut(&all) {
+            *count -= 1;
+        }
+        Ok(stored)
+    }
+
+    /// What is stored of a new password.
+    ///
+    /// # Errors
+    /// It is empty or too long.
+    pub async fn hash_password(&self, password: &Secret) -> Result<Password, Fault> {
+        if !(1..=PASSWORD_BYTES).contains(&password.0.len()) {
+            return Err(Fault::new(
+                Code::InvalidArgument,
+                format!("a password has 1 to {PASSWORD_BYTES} bytes"),
+            ));
+        }
+        let turn = self.gate.passwords.turn.clone().acquire_owned().await.ok();
+        Ok(hash(blank(), password, turn).await?.0)
+    }
+}
+
+fn blank() -> Password {
+    Password {
+        kibibytes: KIBIBYTES,
+        passes: PASSES,
+        salt: world::random::<[u8; 16]>().into(),
+        hash: [0; 32].into(),
+    }
+}
+
+/// A password with the costs and the salt of another. The work has the turn: it goes on if its caller leaves.
+async fn hash(like: Password, password: &Secret, turn: Turn) -> Result<(Password, Turn), Fault> {
+    if password.0.len() > PASSWORD_BYTES {
+        return Err(wrong());
+    }
+    let password = password.clone();
+    let work = move || {
+        let params = Params::new(like.kibibytes, like.passes, 1, None)?;
+        let mut hash = [0; 32];
+        Argon2::new(Algorithm::Argon2id, Version::V0x13, params).hash_password_into(
+            password.0.as_bytes(),
+            &*like.salt,
+            &mut hash,
+        )?;
+        Ok::<_, argon2::Error>((Password { hash: hash.into(), ..like }, turn))
+    };
+    world::aside(work).await.map_err(|error| Fault::odd(&error))
+}

@@ -1,0 +1,159 @@
+//! Rules as people write them: `VERBS FAMILY/NAMES`, such as `read,write kv/app/*`.
+//!
+//! Names are one name, a beginning with `*` behind it, or `FIRST to END`. A space, `%`, a star that is meant as such and
+//! what is not UTF-8 are written as in a URL. What [`text`] writes, [`parse`] reads as the same rule.
+
+use std::fmt::Write as _;
+
+use coracle_api::name::{fold, fold_prefix};
+use coracle_recipes::{self as recipes, queue, topic};
+use coracle_store::access::{Names, Need, Rule, Verb, Verbs};
+use coracle_store::{Family, Key};
+
+const VERBS: [&str; 6] = ["read", "write", "break", "purge", "configure", "admin"];
+/// Bytes of a rule.
+pub const RULE_BYTES: usize = 4_096;
+
+fn families() -> impl Iterator<Item = Family> {
+    let others = [recipes::rights::SUBSCRIPTIONS, Family::SESSION, Family::CLUSTER];
+    [Family::KV]
+        .into_iter()
+        .chain(recipes::FAMILIES.iter().filter_map(|word| recipes::family(word)))
+        .chain(others)
+}
+
+/// # Errors
+/// What is wrong with it, for people.
+pub fn parse(text: &str) -> Result<Rule, String> {
+    if text.len() > RULE_BYTES {
+        return Err(format!("a rule has at most {RULE_BYTES} bytes"));
+    }
+    let mut words = text.split_whitespace().peekable();
+    let mut verbs = Vec::new();
+    while let Some(word) = words.next_if(|word| !word.contains(['/', '*']) && *word != "cluster") {
+        verbs.extend(word.split(',').filter(|it| !it.is_empty()).map(verb));
+    }
+    let verbs: Verbs = verbs.into_iter().collect::<Result<_, _>>()?;
+    let names = match words.collect::<Vec<_>>()[..] {
+        [names] if verbs != Verbs::default() => names_of(names, None)?,
+        [first, "to", end] if verbs != Verbs::default() => names_of(first, Some(end))?,
+        [_, _, ..] => return Err("one rule has one pattern; a space in a name is written %20".to_owned()),
+        _ => return Err("a rule is verbs and names, such as `write locks/team-a.*`".to_owned()),
+    };
+    Ok(completed(Rule { verbs, names }))
+}
+
+fn verb(word: &str) -> Result<Verb, String> {
+    match VERBS.iter().position(|known| *known == word) {
+        Some(place) => Ok(Verb::ALL[place]),
+        None if word == "watch" => Ok(Verb::Read),
+        None if families().any(|it| recipes::word(it) == word) => {
+            Err(format!("all its names are written {word}/*"))
+        }
+        None => Err(format!("{word:?} is none of {}", VERBS.join(", "))),
+    }
+}
+
+/// With `read` where it goes without saying: only what carries values can be written blindly.
+fn completed(rule: Rule) -> Rule {
+    let is_blind =
+        matches!(rule.names.first().family(), Family::KV | Family::ANY | queue::FAMILY | topic::FAMILY);
+    let shows = |verb| verb != Verb::Admin && (verb != Verb::Write || !is_blind);
+    if rule.verbs.iter().any(shows) { Rule { verbs: rule.verbs.with(Verb::Read), ..rule } } else { rule }
+}
+
+fn names_of(text: &str, end: Option<&str>) -> Result<Names, String> {
+    let (word, name) = text.split_once('/').unwrap_or((text, "*"));
+    let family = families().find(|it| recipes::word(*it) == word).or((word == "*").then_some(Family::ANY));
+    let all = || families().map(recipes::word).collect::<Vec<_>>().join(", ");
+    let family = family.ok_or_else(|| format!("{word:?} is no family: * or one of {}", all()))?;
+    let (name, is_prefix) = name.strip_suffix('*').map_or((name, false), |name| (name, true));
+    if family == Family::CLUSTER && !(is_prefix && name.is_empty()) {
+        return Err("the cluster has no names: write `cluster` alone".to_owned());
+    }
+    if family == topic::FAMILY && name.contains('>') {
+        return Err("topics are matched by how their names begin: write * for >".to_owned());
+    }
+    let first = key(family, name, is_prefix)?;
+    match end {
+        None if is_prefix => Ok(Names::Prefix(first)),
+        None if name.is_empty() => Err(format!("all its names are written {word}/*")),
+        None if family == recipes::v2::FAMILY => {
+            Err(format!("a path of v2 is allowed with all below it: v2/{name}/*"))
+        }
+        None => Ok(Names::One(first)),
+        Some(_) if is_prefix || family != Family::KV => {
+            Err("only keys have ranges: kv/FIRST to END".to_owned())
+        }
+        Some("*") => Ok(Names::Range(first, None)),
+        Some(end) => match key(family, end, false)? {
+            end if end <= first => Err("the end of the range is not behind its first key".to_owned()),
+            end => Ok(Names::Range(first, Some(end))),
+        },
+    }
+}
+
+fn key(family: Family, name: &str, is_prefix: bool) -> Result<Key, String> {
+    if name.contains('*') {
+        return Err("* stands only at the end; a star within a name is written %2A".to_owned());
+    }
+    let is_escape =
+        |rest: &str| rest.as_bytes().get(..2).is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit));
+    if !name.split('%').skip(1).all(is_escape) {
+        return Err("% begins an escape; the sign itself is written %25".to_owned());
+    }
+    let bytes: Vec<u8> = percent_encoding::percent_decode_str(name).collect();
+    Ok(match (family, str::from_utf8(&bytes)) {
+        (Family::KV | Family::ANY, _) => Key::new(family, &bytes),
+        (recipes::v2::FAMILY, Ok(path)) => Key::new(family, path.trim_start_matches('/').as_bytes()),
+        // As the door spells the names that are asked for.
+        (_, Ok(name)) => match if is_prefix { fold_prefix(name) } else { fold(name) } {
+            folded if folded.is_empty() && !name.is_empty() => return Err("the name is invisible".to_owned()),
+            folded => Key::new(family, folded.as_bytes()),
+        },
+        (_, Err(_)) => return Err("only keys have names that are not UTF-8".to_owned()),
+    })
+}
+
+#[must_use]
+pub fn text(rule: &Rule) -> String {
+    let verbs: Vec<_> = rule.verbs.iter().map(|verb| VERBS[verb as usize]).collect();
+    let family = rule.names.first().family();
+    let word = if family == Family::ANY { "*" } else { recipes::word(family) };
+    let first = escaped(rule.names.first());
+    let names = match &rule.names {
+        Names::Prefix(_) if first.is_empty() && matches!(family, Family::ANY | Family::CLUSTER) => {
+            word.to_owned()
+        }
+        Names::One(_) => format!("{word}/{first}"),
+        Names::Prefix(_) => format!("{word}/{first}*"),
+        Names::Range(start, end) if *end == Key::after_prefix(start.as_bytes()) => format!("{word}/{first}*"),
+        Names::Range(_, None) if first.is_empty() => format!("{word}/*"),
+        Names::Range(_, end) => format!("{word}/{first} to {}", end.as_ref().map_or("*".to_owned(), escaped)),
+    };
+    format!("{} {names}", verbs.join(","))
+}
+
+/// The rule that would allow it.
+#[must_use]
+pub fn need_text(need: &Need) -> String {
+    text(&Rule { verbs: Verbs::default().with(need.verb), names: need.names.clone() })
+}
+
+fn escaped(key: &Key) -> String {
+    let mut text = String::new();
+    for chunk in key.name().utf8_chunks() {
+        for it in chunk.valid().chars() {
+            if it.is_control() || it.is_whitespace() || matches!(it, '%' | '*' | '"') {
+                let _ = it.encode_utf8(&mut [0; 4]).bytes().try_for_each(|byte| write!(text, "%{byte:02X}"));
+            } else {
+                text.push(it);
+            }
+        }
+        let _ = chunk.invalid().iter().try_for_each(|byte| write!(text, "%{byte:02X}"));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests;

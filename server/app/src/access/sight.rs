@@ -1,0 +1,60 @@
+//! What a caller is shown where it names nothing: among all sessions, and among all events.
+
+use std::sync::Arc;
+
+use coracle_recipes::{self as recipes, Described, Recipes};
+use coracle_store::access::{Judge, Names, Rights, Use, Verb};
+use coracle_store::{Event, Family, Key, Principal, Session, View};
+
+/// See the module.
+#[derive(Clone)]
+pub struct Sight {
+    who: Principal,
+    /// `None` sees everything.
+    rights: Option<Arc<Rights>>,
+}
+
+impl Sight {
+    pub(super) fn new(who: Principal, rights: Option<Arc<Rights>>) -> Self {
+        Self { who, rights: rights.filter(|rights| !rights.is_admin()) }
+    }
+
+    fn reads(&self, names: impl FnOnce() -> Option<Names>) -> bool {
+        self.rights
+            .as_ref()
+            .is_none_or(|rights| names().is_some_and(|names| rights.allow(&Verb::Read.on(names))))
+    }
+
+    #[must_use]
+    pub fn session(&self, view: View<'_>, session: &Session) -> bool {
+        let judge = |rights| Judge::new(view, &Recipes, &self.who, rights);
+        self.rights.as_deref().is_none_or(|rights| judge(rights).uses(session, Use::Look).is_ok())
+    }
+
+    #[must_use]
+    pub fn object(&self, it: &Described) -> bool {
+        self.reads(|| match recipes::family(it.family) {
+            Some(family) => Some(recipes::rights::object(family, &it.name)),
+            None => Some(Names::One(Key::new(Family::KV, it.name.as_bytes()))),
+        })
+    }
+
+    #[must_use]
+    pub fn event(&self, event: &Event) -> bool {
+        if self.rights.is_none() {
+            return true;
+        }
+        match event.key.family() {
+            Family::KV => self.reads(|| Some(Names::One(event.key.clone()))),
+            Family::SESSION => {
+                let record = event.record.as_ref().or(event.previous.as_ref());
+                let Some(session) = record.and_then(|it| Session::decode(&it.value).ok()) else {
+                    return false;
+                };
+                let owner = || Some(Names::One(Key::new(Family::SESSION, session.owner.0.as_bytes())));
+                session.owner == self.who || self.reads(owner)
+            }
+            _ => recipes::describe(event).is_some_and(|it| self.object(&it)),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! ⑥ The watch over a pass while its call waits or streams: woken when somebody may do less, and when its token expires.
+
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use coracle_raft::world;
+use futures::FutureExt;
+use tokio::sync::futures::OwnedNotified;
+use tokio::time::Sleep;
+
+use super::Pass;
+use crate::{App, Fault};
+
+/// A clock may be set, so the end of a token is looked for at least so often.
+const LONGEST_SLEEP: Duration = Duration::from_mins(1);
+
+/// See the module.
+pub struct Vigil {
+    pub app: App,
+    pub pass: Pass,
+    /// `None` until the first look.
+    changed: Option<Pin<Box<OwnedNotified>>>,
+    expiry: Option<Pin<Box<Sleep>>>,
+}
+
+impl Vigil {
+    #[must_use]
+    pub fn new(app: &App, pass: Pass) -> Self {
+        Self { app: app.clone(), pass, changed: None, expiry: None }
+    }
+
+    /// Ready whenever passes of this caller have to be checked again, and the first time.
+    pub fn poll_due(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let is_changed = self.changed.as_mut().is_none_or(|it| it.poll_unpin(context).is_ready());
+        if !is_changed && self.expiry.as_mut().is_none_or(|it| it.poll_unpin(context).is_pending()) {
+            return Poll::Pending;
+        }
+        self.changed = Some(Box::pin(self.app.node.access_changed()));
+        let left =
+            self.pass.known.as_ref().and_then(|known| known.expires).map(|end| end.since(world::wall()).0);
+        let sleep = |left| Box::pin(tokio::time::sleep(Duration::from_millis(left).min(LONGEST_SLEEP)));
+        self.expiry = left.filter(|left| *left > 0).map(sleep);
+        Poll::Ready(())
+    }
+
+    /// Ready once the pass is good no more.
+    pub fn poll_lapsed(&mut self, context: &mut Context<'_>) -> Poll<Fault> {
+        while self.poll_due(context).is_ready() {
+            if let Err(fault) = self.pass.check(&self.app) {
+                return Poll::Ready(fault);
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Wait for something. If the pass lapses first it is dropped, as it is when a caller leaves.
+    ///
+    /// # Errors
+    /// Then.
+    pub async fn during<T>(&mut self, wait: impl Future<Output = T>) -> Result<T, Fault> {
+        let mut wait = pin!(wait);
+        poll_fn(|context| match self.poll_lapsed(context) {
+            Poll::Ready(fault) => Poll::Ready(Err(fault)),
+            Poll::Pending => wait.as_mut().poll(context).map(Ok),
+        })
+        .await
+    }
+}

@@ -1,0 +1,184 @@
+//! The audit log: a line of JSON for each refusal, and for all that administers.
+//!
+//! One thread appends to the file, and opens it anew each time: whoever rotates it only has to rename it. Without a file
+//! the lines go to the node's log. Nobody waits for either; what is left out is counted, and the next line says so.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use coracle_api::Instant;
+use serde::Serialize;
+
+/// Refusals that are written in one second: strangers shall not fill the disk.
+pub const REFUSALS_A_SECOND: u32 = 100;
+/// Lines that wait for the disk.
+const WAITING: usize = 4_096;
+/// Of a text that a refused caller has chosen.
+const TEXT_CHARS: usize = 1_000;
+
+/// One line.
+#[derive(Debug, Serialize)]
+pub struct Entry<'a> {
+    pub time: Instant,
+    pub who: &'a str,
+    pub from: Option<IpAddr>,
+    /// The method and its target.
+    pub what: &'a str,
+    /// What else was asked for, or why it was refused.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub detail: &'a str,
+    /// `done`, the code of a problem, or `unknown` if the caller left.
+    pub outcome: &'a str,
+    pub revision: u64,
+}
+
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    entry: &'a Entry<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    left_out: Option<u64>,
+}
+
+enum Job {
+    Write(String),
+    Confirm(SyncSender<()>),
+}
+
+/// See the module.
+#[derive(Default)]
+pub struct Audit {
+    file: OnceLock<File>,
+    /// A second, and the refusals written in it.
+    refusals: Mutex<(u64, u32)>,
+    left_out: AtomicU64,
+    told: AtomicU64,
+}
+
+/// A file, and the thread that writes it.
+pub struct File {
+    jobs: SyncSender<Job>,
+    failed: Arc<AtomicU64>,
+}
+
+impl File {
+    /// # Errors
+    /// It cannot be written.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        append(path, "")?;
+        let (jobs, queue) = sync_channel(WAITING);
+        let (path, failed) = (path.to_owned(), Arc::<AtomicU64>::default());
+        let counted = failed.clone();
+        std::thread::Builder::new().name("audit".into()).spawn(move || write(&path, &queue, &counted))?;
+        Ok(Self { jobs, failed })
+    }
+}
+
+impl Audit {
+    /// From now on lines go there.
+    pub fn write_to(&self, file: File) {
+        self.file.get_or_init(|| file);
+    }
+
+    /// Somebody was turned away.
+    pub fn refused(&self, entry: &Entry<'_>) {
+        let second = entry.time.unix_ms() / 1000;
+        let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        *refusals = (second, if refusals.0 == second { refusals.1.saturating_add(1) } else { 1 });
+        if refusals.1 > REFUSALS_A_SECOND {
+            self.left_out.fetch_add(1, Relaxed);
+            return;
+        }
+        drop(refusals);
+        let short = |text: &str| match text.char_indices().nth(TEXT_CHARS) {
+            Some((end, _)) => format!("{}…", &text[..end]),
+            None => text.to_owned(),
+        };
+        self.note(&Entry {
+            who: &short(entry.who),
+            what: &short(entry.what),
+            detail: &short(entry.detail),
+            ..*entry
+        });
+    }
+
+    /// Somebody has administered.
+    pub fn note(&self, entry: &Entry<'_>) {
+        let all = self.left_out();
+        let untold = all.saturating_sub(self.told.fetch_max(all, Relaxed));
+        let line = escaped(
+            &serde_json::to_string(&Line { entry, left_out: (untold > 0).then_some(untold) })
+                .unwrap_or_default(),
+        );
+        match self.file.get() {
+            None => tracing::info!(target: "audit", "{line}"),
+            Some(file) if file.jobs.try_send(Job::Write(line + "\n")).is_ok() => {}
+            Some(_) => {
+                self.told.fetch_sub(untold, Relaxed);
+                self.left_out.fetch_add(1, Relaxed);
+            }
+        }
+    }
+
+    /// Lines that were not written.
+    #[must_use]
+    pub fn left_out(&self) -> u64 {
+        self.left_out.load(Relaxed) + self.file.get().map_or(0, |file| file.failed.load(Relaxed))
+    }
+
+    /// Wait until all so far is written, but not for a disk that stands still.
+    pub fn flush(&self) {
+        let (confirm, confirmed) = sync_channel(1);
+        if self.file.get().is_some_and(|file| file.jobs.try_send(Job::Confirm(confirm)).is_ok()) {
+            let _ = confirmed.recv_timeout(Duration::from_millis(300));
+        }
+    }
+}
+
+/// JSON leaves some as they are that terminals and viewers obey.
+fn escaped(json: &str) -> String {
+    use std::fmt::Write as _;
+    json.chars().fold(String::with_capacity(json.len() + 1), |mut out, it| {
+        if it.is_control() || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            let _ = write!(out, "\\u{:04x}", u32::from(it));
+        } else {
+            out.push(it);
+        }
+        out
+    })
+}
+
+fn write(path: &Path, queue: &Receiver<Job>, left_out: &AtomicU64) {
+    let mut has_failed = false;
+    while let Ok(first) = queue.recv() {
+        let (mut lines, mut waiting) = (Vec::new(), Vec::new());
+        for job in std::iter::once(first).chain(queue.try_iter().take(WAITING)) {
+            match job {
+                Job::Write(line) => lines.push(line),
+                Job::Confirm(confirm) => waiting.push(confirm),
+            }
+        }
+        let written = append(path, &lines.concat());
+        if let Err(error) = &written {
+            left_out.fetch_add(lines.len() as u64, Relaxed);
+            if !has_failed {
+                tracing::error!(%error, path = %path.display(), "the audit log cannot be written");
+            }
+        }
+        has_failed = written.is_err();
+        for confirm in waiting {
+            let _ = confirm.try_send(());
+        }
+    }
+}
+
+fn append(path: &Path, lines: &str) -> io::Result<()> {
+    OpenOptions::new().append(true).create(true).mode(0o600).open(path)?.write_all(lines.as_bytes())
+}

@@ -1,0 +1,114 @@
+//! ① ⑦ What is the same for roles, users and tokens: list, show, remove; and how each is said.
+
+use coracle_api::auth as api;
+use coracle_api::{Deleted, Instant};
+use coracle_app::Fault;
+use coracle_app::access::admin::{self, Kept};
+use coracle_app::access::rules;
+use coracle_app::look::Many;
+use coracle_store::access::{Change, Limits, Role, Token, User};
+use coracle_store::{Revision, Selection, View};
+use http::StatusCode;
+use serde::Serialize;
+
+use crate::ask::call::Call;
+use crate::forms::list::Listing;
+use crate::say::problem::Answer;
+use crate::say::respond;
+
+/// Where the name is in `/v1/auth/roles/{name}`.
+const NAME: usize = 3;
+
+/// How one of them is said.
+pub trait Said: Kept {
+    type Body: Serialize + Send;
+
+    fn say(self, call: &Call, name: &str, revision: Revision) -> Self::Body;
+}
+
+impl Said for Role {
+    type Body = api::Role;
+
+    fn say(self, call: &Call, name: &str, revision: Revision) -> api::Role {
+        let Limits { rate, streams, waits, sessions, bytes } = self.limits;
+        api::Role {
+            name: name.to_owned(),
+            allow: self.rules.iter().map(rules::text).collect(),
+            limits: api::Limits { rate, streams, waits, sessions, bytes },
+            bytes: admin::look(&call.edge, |_, policy| policy.bytes_of(name)),
+            revision: revision.0,
+        }
+    }
+}
+
+impl Said for User {
+    type Body = api::User;
+
+    fn say(self, _: &Call, name: &str, revision: Revision) -> api::User {
+        let roles = self.roles.into_iter().map(Into::into).collect();
+        api::User {
+            name: name.to_owned(),
+            roles,
+            has_password: self.password.is_some(),
+            revision: revision.0,
+        }
+    }
+}
+
+impl Said for Token {
+    type Body = api::Token;
+
+    fn say(self, _: &Call, name: &str, revision: Revision) -> api::Token {
+        api::Token {
+            name: name.to_owned(),
+            token: None,
+            roles: self.roles.into_iter().map(Into::into).collect(),
+            user: self.user.map(Into::into),
+            made: Instant::from_unix_ms(self.made.0),
+            expires: self.expires.map(|end| Instant::from_unix_ms(end.0)),
+            revision: revision.0,
+        }
+    }
+}
+
+pub fn name(call: &Call) -> Answer<Box<str>> {
+    Ok(admin::name(&call.name(NAME)?)?)
+}
+
+/// One of them as this node has it.
+pub fn said<T: Said>(call: &Call, name: &str) -> Result<T::Body, Fault> {
+    admin::find::<T>(&call.edge, name).map(|(it, revision)| it.say(call, name, revision))
+}
+
+/// `GET /v1/auth/roles`
+pub async fn list<T: Said>(mut call: Call) -> Answer {
+    let listing = Listing::of(&mut call, &[b"auth", &[T::KIND as u8]])?;
+    let freshness = call.reading()?;
+    call.query.done()?;
+    listing.settle(&call, &Selection::All, freshness).await?;
+    let names = |view: View<'_>, after: Option<&str>, limit| admin::names(view, T::KIND, after, limit);
+    let show = |view: View<'_>, name: &str| Some((name.to_owned(), admin::read::<T>(view, name)?));
+    let mut page = listing.page(&call, &Many { names, show, whole: None }).await?;
+    let items = std::mem::take(&mut page.items).into_iter();
+    let items = items.map(|(name, (it, revision))| it.say(&call, &name, revision)).collect();
+    Ok(page.with::<T::Body>(items).answer())
+}
+
+/// `GET /v1/auth/roles/{name}`
+pub async fn show<T: Said>(mut call: Call) -> Answer {
+    let name = name(&call)?;
+    super::settle(&mut call).await?;
+    Ok(respond::json(StatusCode::OK, call.edge.revision(), &said::<T>(&call, &name)?))
+}
+
+/// `DELETE /v1/auth/roles/{name}`
+pub async fn remove<T: Said>(mut call: Call) -> Answer {
+    let name = name(&call)?;
+    let caller = call.changes().await?;
+    let done = admin::change(&call.edge, caller, vec![Change::Remove(T::KIND, name)]).await?;
+    Ok(respond::done(
+        &done,
+        StatusCode::OK,
+        &Deleted { deleted: 1, revision: done.revision.0, previous: None },
+    ))
+}

@@ -1,0 +1,81 @@
+//! ① What everybody does for itself: ask who it is, log in and out, change its password.
+
+use coracle_api::Deleted;
+use coracle_api::auth as api;
+use coracle_app::access::{Proof, admin, rules};
+use coracle_store::access::User;
+use http::StatusCode;
+
+use super::kept;
+use crate::ask::call::Call;
+use crate::door::exit::Noted;
+use crate::door::message::Response;
+use crate::say::problem::{Answer, Refused};
+use crate::say::respond;
+
+pub const LOGIN: &str = r#"{"user":"ann","password":"…"}"#;
+pub const PASSWORD: &str = r#"{"user":"ann","password":"…","new_password":"…"}"#;
+
+/// `GET /v1/auth/me`
+pub async fn me(mut call: Call) -> Answer {
+    super::settle(&mut call).await?;
+    let who = &call.pass.principal;
+    let (me, revision) = admin::look(&call.edge, |view, policy| {
+        let roles = policy.roles_of(who).map(|(name, _)| name.to_owned()).collect();
+        let allow = policy.roles_of(who).flat_map(|(_, role)| role.rules.clone()).collect::<Vec<_>>();
+        ((policy.is_closed(), roles, allow), view.revision())
+    });
+    let (closed, roles, allow) = me;
+    let me = api::Me {
+        principal: who.0.to_string(),
+        closed,
+        roles,
+        allow: allow.iter().map(rules::text).collect(),
+    };
+    Ok(respond::json(StatusCode::OK, revision, &me))
+}
+
+/// `POST /v1/auth/login`
+pub async fn login(mut call: Call) -> Answer {
+    let api::Login { user, password } = call.secret_json(LOGIN).await?;
+    call.query.done()?;
+    let done = admin::login(&call.edge, &call.peer.visitor, &user, &password).await;
+    let answer = done.map(|done| {
+        let body = api::LoggedIn { token: done.outcome.clone(), valid_for: admin::LOGIN };
+        respond::done(&done, StatusCode::OK, &body)
+    });
+    Ok(of_user(&call, &user, answer.map_err(Refused::from)))
+}
+
+/// `PUT /v1/auth/password`
+pub async fn password(mut call: Call) -> Answer {
+    let api::PasswordChange { user, password, new_password } = call.secret_json(PASSWORD).await?;
+    call.query.done()?;
+    let done =
+        admin::change_password(&call.edge, &call.peer.visitor, &user, [&password, &new_password]).await;
+    let answer = done.and_then(|done| {
+        Ok(respond::done(&done, StatusCode::OK, &kept::said::<User>(&call, &admin::name(&user)?)?))
+    });
+    Ok(of_user(&call, &user, answer.map_err(Refused::from)))
+}
+
+/// The audit log names the user, if there is one.
+fn of_user(call: &Call, user: &str, answer: Answer) -> Response {
+    let mut response = answer.unwrap_or_else(Refused::into_response);
+    let who = call.edge.claimant(&call.peer.visitor, &Proof::password(user, ""));
+    response.extensions_mut().insert(Noted(String::new(), Some(who)));
+    response
+}
+
+/// `POST /v1/auth/logout`
+pub async fn logout(mut call: Call) -> Answer {
+    let caller = call.changes().await?;
+    let done = admin::logout(&call.edge, &call.pass, caller).await?;
+    let mut response = respond::done(
+        &done,
+        StatusCode::OK,
+        &Deleted { deleted: done.outcome.into(), revision: done.revision.0, previous: None },
+    );
+    response.extensions_mut().insert(Noted(String::new(), None));
+    Ok(response)
+}

@@ -1,0 +1,178 @@
+//! ⑦ The way out for an answer: its pass is checked again, a wait or stream is watched over, and the audit log is told.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::body::BodyDataStream;
+use bytes::Bytes;
+use coracle_app::Fault;
+use coracle_app::access::{Counted, Deed, Ending, Pass, Vigil, refusal_of};
+use coracle_store::{Principal, Revision};
+use futures::{Stream, StreamExt};
+use http::header;
+use http::uri::PathAndQuery;
+
+use crate::ask::call::Peer;
+use crate::door::edge::Edge;
+use crate::door::event_source::EVENT_STREAM;
+use crate::door::message::{Body, Response};
+use crate::routes::router::Way;
+use crate::say::frame::Frames;
+use crate::say::problem::{Carried, Refused};
+use crate::say::respond::{self, REVISION};
+
+/// Among the extensions of an answer: write it into the audit log, with this detail, and as the deed of this one.
+#[derive(Clone)]
+pub struct Noted(pub String, pub Option<Principal>);
+
+/// See the module.
+pub struct Exit {
+    edge: Edge,
+    peer: Arc<Peer>,
+    pub pass: Pass,
+    way: &'static Way,
+    target: Option<PathAndQuery>,
+    /// It administers, and has no line yet.
+    owes_a_line: bool,
+}
+
+impl Exit {
+    pub fn new(edge: &Edge, peer: &Arc<Peer>, way: &'static Way, target: Option<PathAndQuery>) -> Self {
+        let (pass, owes_a_line) = (peer.visitor.pass(), way.is_audited(edge));
+        Self { edge: edge.clone(), peer: peer.clone(), pass, way, target, owes_a_line }
+    }
+
+    /// Whether the answer to a stranger has anything to do here.
+    pub fn concerns(edge: &Edge, way: &Way, response: &Response) -> bool {
+        matches!(response.body(), Body::Streamed(_))
+            || !response.extensions().is_empty()
+            || (way.reads() && edge.is_closed())
+    }
+
+    pub fn leave(mut self, mut response: Response) -> Response {
+        if let Some(wait) = respond::pending(&mut response) {
+            self.stay();
+            return respond::later(async move {
+                let mut vigil = Vigil::new(&self.edge, self.pass.clone());
+                let waited = match self.pass.count(&self.edge, Counted::Wait) {
+                    Ok(()) => vigil.during(wait).await,
+                    Err(fault) => Err(fault),
+                };
+                let answer = waited.map_err(|fault| self.midway(fault)).flatten();
+                Ok(self.leave(answer.unwrap_or_else(Refused::into_response)))
+            });
+        }
+        let is_stream = matches!(response.body(), Body::Streamed(_));
+        let is_refused = response.extensions().get().is_some_and(|Carried(it)| refusal_of(it.code).is_some());
+        let checked = if self.way.reads() && !is_refused { self.pass.check(&self.edge) } else { Ok(()) };
+        let counted = || if is_stream { self.pass.count(&self.edge, Counted::Stream) } else { Ok(()) };
+        if let Err(fault) = checked.and_then(|()| counted()) {
+            return self.told(self.midway(fault).into_response());
+        }
+        let mut response = self.told(response);
+        if is_stream && let Body::Streamed(body) = std::mem::take(response.body_mut()) {
+            self.stay();
+            let kind = response.headers().get(header::CONTENT_TYPE).map(http::HeaderValue::as_bytes);
+            let sse = kind
+                .filter(|it| *it != coracle_api::OCTET_STREAM.as_bytes())
+                .map(|it| it == EVENT_STREAM.as_bytes());
+            let vigil = Vigil::new(&self.edge, self.pass.clone());
+            let watched =
+                Watched { pieces: Some(body.into_data_stream()), vigil, exit: self, sse, is_within: false };
+            *response.body_mut() = Body::Streamed(axum::body::Body::from_stream(watched));
+        }
+        response
+    }
+
+    /// The target is a part of the buffer that the request was read into.
+    fn stay(&mut self) {
+        self.target = self.target.take().and_then(|target| target.as_str().parse().ok());
+    }
+
+    /// Of a change that was under way.
+    fn midway(&self, fault: Fault) -> Refused {
+        if self.way.reads() { fault } else { fault.after_entry() }.into()
+    }
+
+    /// The answer, once the audit log has what it wants of it.
+    fn told(&mut self, mut response: Response) -> Response {
+        let noted = response.extensions_mut().remove::<Noted>();
+        let problem = response.extensions().get().map(|Carried(problem)| problem);
+        let refusal = problem.filter(|it| refusal_of(it.code).is_some());
+        if std::mem::take(&mut self.owes_a_line) || noted.is_some() || refusal.is_some() {
+            let revision = response.headers().get(REVISION).and_then(|it| it.to_str().ok()?.parse().ok());
+            let done = Ending::Done(revision.map_or_else(|| self.edge.revision(), Revision));
+            let Noted(detail, who) = noted.unwrap_or(Noted(String::new(), None));
+            let detail = refusal.map_or(&detail, |it| &it.detail);
+            self.write(who.as_ref(), detail, problem.map_or(done, |it| Ending::Failed(it.code)));
+        }
+        response
+    }
+
+    fn write(&self, who: Option<&Principal>, detail: &str, ending: Ending) {
+        // Who has put a secret into a query is told that it is unknown; it is not kept.
+        let target = self.target.as_ref().map_or(self.way.route, PathAndQuery::path);
+        let query = self.target.as_ref().and_then(PathAndQuery::query).unwrap_or_default();
+        let is_shown = |pair: &&str| SHOWN.contains(&pair.split('=').next().unwrap_or_default());
+        let query = query.split('&').filter(is_shown).collect::<Vec<_>>().join("&");
+        let what = format!("{} {target}{}{query}", self.way.method, if query.is_empty() { "" } else { "?" });
+        let who = &who.unwrap_or(&self.pass.principal).0;
+        self.edge.audit(Deed { visitor: &self.peer.visitor, who, what: &what, detail }, ending);
+    }
+}
+
+/// Parameters that say what a call is about.
+const SHOWN: [&str; 8] = ["key", "prefix", "start", "end", "family", "reason", "revision", "keep"];
+
+impl Drop for Exit {
+    fn drop(&mut self) {
+        if self.owes_a_line {
+            self.write(None, "", Ending::Unknown);
+        }
+    }
+}
+
+/// A stream that ends with its pass.
+struct Watched {
+    pieces: Option<BodyDataStream>,
+    vigil: Vigil,
+    exit: Exit,
+    /// In which form its frames are; `None` of a file.
+    sse: Option<bool>,
+    /// A frame is begun and not ended.
+    is_within: bool,
+}
+
+impl Stream for Watched {
+    type Item = Result<Bytes, axum::Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Self { pieces: Some(pieces), vigil, .. } = &mut *self else { return Poll::Ready(None) };
+        let fault = match vigil.poll_lapsed(context) {
+            Poll::Ready(fault) => fault,
+            Poll::Pending => match pieces.poll_next_unpin(context) {
+                // The state shows a change before anybody is woken by it.
+                Poll::Ready(Some(Ok(piece))) => match vigil.pass.check(&vigil.app) {
+                    Ok(()) => {
+                        self.is_within = !piece.ends_with(b"\n");
+                        return Poll::Ready(Some(Ok(piece)));
+                    }
+                    Err(fault) => fault,
+                },
+                other => return other,
+            },
+        };
+        self.pieces = None;
+        self.exit.write(None, &fault.detail, Ending::Failed(fault.code));
+        let Refused(problem) = self.exit.midway(fault);
+        Poll::Ready(Some(match self.sse.filter(|_| !self.is_within) {
+            Some(sse) => {
+                let mut frames = Frames::new(sse);
+                frames.error(&problem);
+                Ok(frames.take())
+            }
+            None => Err(axum::Error::new(problem.detail)),
+        }))
+    }
+}

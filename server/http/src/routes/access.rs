@@ -1,0 +1,92 @@
+//! ① What each route needs before its handler sees a request, for all rows on one page. A path that is not named here is
+//! for administrators.
+//!
+//! That is the whole check of a read. Of a change it is the first: the log judges all of its parts.
+
+use coracle_recipes as recipes;
+use coracle_store::Family;
+use coracle_store::access::{Use, Verb};
+use http::Method;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    Public,
+    /// The body has a password.
+    Password,
+    /// Anybody who is known; the handler or the log asks for more, once it knows the names.
+    Known,
+    /// This verb and `read`, on the object in the path or on those of `prefix`.
+    Object(Verb, Family),
+    /// Only `write` on it.
+    Send(Family),
+    Subscription,
+    Session(Use),
+    Cluster(Verb),
+    Admin,
+}
+
+impl Access {
+    pub fn of(method: &Method, path: &str) -> Self {
+        let parts: Vec<_> = path.split('/').skip(1).collect();
+        let method = if method == Method::HEAD { "GET" } else { method.as_str() };
+        match (method, &parts[..]) {
+            (_, ["" | "version" | "livez" | "readyz" | "openapi.json"] | ["docs" | "problems", ..]) => {
+                Self::Public
+            }
+            (_, ["v1", "auth", "login" | "password"]) => Self::Password,
+            ("GET", ["v1", "members", ..] | ["v1", "auth", "status"])
+            | ("POST", ["v1", "locks"])
+            | ("DELETE", ["v1", "sessions", _])
+            | (
+                _,
+                ["v1", "kv", ..]
+                | ["v1", "txn" | "events" | "limits" | "sessions"]
+                | ["v1", "auth", "me" | "logout"],
+            ) => Self::Known,
+            ("GET", ["v1", "sessions", _]) => Self::Session(Use::Look),
+            (_, ["v1", "sessions", _, "renew" | "hold"]) => Self::Session(Use::Renew),
+            (_, ["metrics"] | ["v1", "cluster"] | ["v1", "maintenance", "hash"]) => Self::Cluster(Verb::Read),
+            (_, ["v1", "settings"] | ["v1", "maintenance", "compact"]) => Self::Cluster(Verb::Configure),
+            (_, ["v1", word, rest @ ..]) => {
+                recipes::family(word).map_or(Self::Admin, |it| Self::in_recipe(method, it, rest))
+            }
+            _ => Self::Admin,
+        }
+    }
+
+    fn in_recipe(method: &str, family: Family, rest: &[&str]) -> Self {
+        let verb = match (method, recipes::word(family), rest) {
+            // Whether `open` writes or configures is in its parameters, and a redrive is of other queues.
+            ("GET", ..) | (_, _, [_, "await" | "redrive"]) | (_, "queues", [_, "open"]) => Verb::Read,
+            ("POST", _, [_, "messages"]) => return Self::Send(family),
+            (_, _, [_, "subscriptions", ..]) => return Self::Subscription,
+            ("DELETE", "locks" | "semaphores", [_]) | (_, _, [_, "break"]) => Verb::Break,
+            ("PUT", "counters", _) => Verb::Write,
+            ("PUT", _, [_]) | ("DELETE", "services", [_]) | (_, "queues", [_, "close"]) => Verb::Configure,
+            ("DELETE", _, [] | [_] | [_, "messages", _]) | (_, _, [_, "purge"]) => Verb::Purge,
+            _ => Verb::Write,
+        };
+        Self::Object(verb, family)
+    }
+
+    /// For the document.
+    pub fn text(self) -> String {
+        let word = |verb| format!("{verb:?}").to_lowercase();
+        match self {
+            Self::Public => "nothing".into(),
+            Self::Password => "the password".into(),
+            Self::Known => "to be known, and the right to each key or object that it names".into(),
+            Self::Object(verb, family) => format!("{} {}/NAME", word(verb), recipes::word(family)),
+            Self::Send(family) => format!("write {}/NAME", recipes::word(family)),
+            Self::Subscription => "read topics/TOPIC, write subscriptions/TOPIC/NAME".into(),
+            Self::Session(how) => {
+                format!(
+                    "to own the session, or {} sessions/OWNER",
+                    if how == Use::Look { "read" } else { "write" }
+                )
+            }
+            Self::Cluster(verb) => format!("{} cluster", word(verb)),
+            Self::Admin => "admin *".into(),
+        }
+    }
+}

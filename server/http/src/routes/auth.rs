@@ -1,0 +1,62 @@
+//! The rows of who may do what.
+
+use coracle_api::Code::{
+    AlreadyExists, LastAdmin, NotImplemented, RevisionMismatch, RoleNotFound, TokenNotFound, UserNotFound,
+};
+use coracle_api::auth::{
+    Init, LoggedIn, Login, Me, PasswordChange, Role, RoleConfig, Status, Token, TokenConfig, User, UserConfig,
+};
+use coracle_api::{Deleted, Page};
+use coracle_store::access;
+
+use crate::auth::{self, kept, own};
+use crate::routes::endpoint::{Endpoint, Family, delete, get, post, put};
+use crate::routes::params::{self, Param};
+
+const REPLACE: Param =
+    Param::flag("replace").says("End a token that has this name. Otherwise that is refused.");
+const CONDITIONS: &[Param] = &[params::IF_MATCH, params::IF_ABSENT];
+
+pub fn family() -> Family {
+    Family { name: "Access", says: "Who may do what: roles, users and tokens.", rows: rows() }
+}
+
+#[rustfmt::skip]
+fn rows() -> Vec<Endpoint> {
+    vec![
+        get("/v1/auth/me", own::me).says("Who the caller is taken for, and what it may do.").reads().answers::<Me>(200),
+        post("/v1/auth/login", own::login).says("Get a token for a password.")
+            .json_required::<Login>().sample(own::LOGIN).answers::<LoggedIn>(200).problems(&[NotImplemented]),
+        post("/v1/auth/logout", own::logout).says("End the token of a login.").changes().answers::<Deleted>(200),
+        put("/v1/auth/password", own::password).says("Change one's own password, and end one's logins.")
+            .json_required::<PasswordChange>().sample(own::PASSWORD).answers::<User>(200),
+        get("/v1/auth/status", auth::status).says("Whether the cluster is closed.").reads().answers::<Status>(200),
+        put("/v1/auth/status", auth::set_status).says("Close the cluster, or open it to everybody.")
+            .json_required::<Status>().sample(r#"{"closed":false}"#).changes().answers::<Status>(200).problems(&[LastAdmin, NotImplemented]),
+        post("/v1/auth/init", auth::init).says("Close the cluster, with a first administrator.")
+            .more("Role and token are called `admin`, and replace what has that name.")
+            .json_required::<Init>().changes().answers::<Token>(201).problems(&[AlreadyExists, NotImplemented]),
+        get("/v1/auth/roles", kept::list::<access::Role>).says("List roles.").pages().reads().answers::<Page<Role>>(200),
+        get("/v1/auth/roles/{name}", kept::show::<access::Role>).says("A role.").reads().answers::<Role>(200).problems(&[RoleNotFound]),
+        put("/v1/auth/roles/{name}", auth::set_role).says("Make a role, or replace its rules and limits.")
+            .takes(CONDITIONS).json_required::<RoleConfig>().sample(auth::ROLE).changes().answers::<Role>(200).answers::<Role>(201)
+            .problems(&[AlreadyExists, RoleNotFound, RevisionMismatch, LastAdmin, NotImplemented]),
+        delete("/v1/auth/roles/{name}", kept::remove::<access::Role>).says("Remove a role, from all that have it.")
+            .changes().answers::<Deleted>(200).problems(&[RoleNotFound, LastAdmin, NotImplemented]),
+        get("/v1/auth/users", kept::list::<access::User>).says("List users.").pages().reads().answers::<Page<User>>(200),
+        get("/v1/auth/users/{name}", kept::show::<access::User>).says("A user.").reads().answers::<User>(200).problems(&[UserNotFound]),
+        put("/v1/auth/users/{name}", auth::set_user).says("Make a user, or change its roles or password.")
+            .takes(CONDITIONS).json::<UserConfig>().changes().answers::<User>(200).answers::<User>(201)
+            .problems(&[AlreadyExists, UserNotFound, RoleNotFound, RevisionMismatch, LastAdmin, NotImplemented]),
+        delete("/v1/auth/users/{name}", kept::remove::<access::User>).says("Remove a user, with its tokens.")
+            .changes().answers::<Deleted>(200).problems(&[UserNotFound, LastAdmin, NotImplemented]),
+        get("/v1/auth/tokens", kept::list::<access::Token>).says("List tokens.").pages().reads().answers::<Page<Token>>(200),
+        get("/v1/auth/tokens/{name}", kept::show::<access::Token>).says("A token, without its secret.")
+            .reads().answers::<Token>(200).problems(&[TokenNotFound]),
+        put("/v1/auth/tokens/{name}", auth::new_token).says("Make a token. Only this answer has it.")
+            .takes(&[REPLACE]).json_required::<TokenConfig>().sample(r#"{"roles":["readers"],"ttl":"30d"}"#).changes().answers::<Token>(201)
+            .problems(&[AlreadyExists, UserNotFound, RoleNotFound, TokenNotFound, LastAdmin, NotImplemented]),
+        delete("/v1/auth/tokens/{name}", kept::remove::<access::Token>).says("Revoke a token.")
+            .changes().answers::<Deleted>(200).problems(&[TokenNotFound, LastAdmin, NotImplemented]),
+    ]
+}
