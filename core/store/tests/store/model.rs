@@ -270,7 +270,8 @@ impl Work {
                 continue;
             };
             if outcomes.is_none() {
-                let ended: Result<_, Refusal> = closing.iter().map(|id| Ok((*id, self.closed(*id)?))).collect();
+                let ended: Result<_, Refusal> =
+                    closing.iter().map(|id| Ok((*id, self.closed(*id)?))).collect();
                 outcomes = Some(ended?);
                 self.end(&closing);
             }
