@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 
+use crate::access::{self, Access, Door};
 use crate::http1::{Connection, Request};
 use crate::service::{Client, Service};
 use crate::workload::{Connections, Shape, Workload};
@@ -46,6 +47,7 @@ pub struct Program {
     pub path: PathBuf,
     /// Added to the command line of each node.
     pub arguments: Vec<String>,
+    pub door: Door,
     /// Each is measured in its turn, if the service multiplexes.
     pub connections: Vec<Connections>,
 }
@@ -102,6 +104,8 @@ impl Program {
         let (clients, peers) = ports.split_at(nodes);
         let (peers, voters) = peers.split_at(nodes);
         let mut cluster = Cluster { kind: self.kind, nodes: Vec::new() };
+        let (access, secured) =
+            if self.door == Door::Tls { Access::tls(directory)? } else { Default::default() };
         for (number, &client) in clients.iter().enumerate() {
             let name = format!("n{}", number + 1);
             let data = directory.join(&name);
@@ -118,14 +122,19 @@ impl Program {
                     zookeeper_arguments(&mut command, &self.path, &data, client, [peers, voters], number)?;
                 }
             }
-            command.args(&self.arguments).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+            command.args(&secured).args(&self.arguments);
+            command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
             let process = command.spawn().with_context(|| format!("start {}", self.path.display()))?;
             cluster.nodes.push(Node { process, host: format!("127.0.0.1:{client}"), log });
         }
+        access.use_at(&cluster.hosts());
         cluster
             .wait_until_serving(0)
             .await
             .with_context(|| format!("start {} nodes of {}", nodes, self.title))?;
+        if self.door == Door::Closed {
+            access::close(&cluster.hosts()).await.context("close the cluster")?;
+        }
         Ok(cluster)
     }
 }

@@ -7,12 +7,41 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
+
+use crate::access::Access;
 
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
+enum Stream {
+    Plain(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+impl Stream {
+    async fn write_all(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        match self {
+            Self::Plain(stream) => stream.write_all(bytes).await,
+            Self::Tls(stream) => {
+                stream.write_all(bytes).await?;
+                stream.flush().await
+            }
+        }
+    }
+
+    async fn read_buf(&mut self, into: &mut BytesMut) -> std::io::Result<usize> {
+        match self {
+            Self::Plain(stream) => stream.read_buf(into).await,
+            Self::Tls(stream) => stream.read_buf(into).await,
+        }
+    }
+}
+
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     host: String,
+    /// The header lines of every request.
+    always: String,
     outgoing: Vec<u8>,
     incoming: BytesMut,
 }
@@ -54,9 +83,18 @@ impl Connection {
     pub async fn dial(host: &str) -> Result<Self> {
         let stream = TcpStream::connect(host).await.with_context(|| format!("connect to {host}"))?;
         stream.set_nodelay(true)?;
+        let Access { authorization, tls } = Access::of(host);
+        let stream = match tls {
+            Some(tls) => {
+                let name = stream.peer_addr()?.ip().into();
+                Stream::Tls(Box::new(Box::pin(tls.connect(name, stream)).await?))
+            }
+            None => Stream::Plain(stream),
+        };
         Ok(Self {
             stream,
             host: host.to_owned(),
+            always: format!("host: {host}\r\n{authorization}"),
             outgoing: Vec::with_capacity(1024),
             incoming: BytesMut::with_capacity(8 * 1024),
         })
@@ -70,7 +108,7 @@ impl Connection {
     /// Opens a streamed answer, on a connection of its own.
     pub async fn stream(&self, path: fmt::Arguments<'_>) -> Result<Lines> {
         let Self { mut stream, mut incoming, .. } = Self::dial(&self.host).await?;
-        let request = format!("GET {path} HTTP/1.1\r\nhost: {}\r\n\r\n", self.host);
+        let request = format!("GET {path} HTTP/1.1\r\n{}\r\n", self.always);
         stream.write_all(request.as_bytes()).await?;
         let end = loop {
             ensure!(stream.read_buf(&mut incoming).await? > 0, "connection closed before the answer");
@@ -89,7 +127,7 @@ impl Connection {
     pub async fn call(&mut self, request: Request<'_>) -> Result<Response<'_>> {
         let Request { method, path, headers, body } = request;
         self.outgoing.clear();
-        write!(self.outgoing, "{method} {path} HTTP/1.1\r\nhost: {}\r\n{headers}", self.host)?;
+        write!(self.outgoing, "{method} {path} HTTP/1.1\r\n{}{headers}", self.always)?;
         if method != "GET" {
             write!(self.outgoing, "content-length: {}\r\n", body.len())?;
         }
@@ -123,7 +161,7 @@ impl Connection {
 
 /// A streamed answer, line by line.
 pub struct Lines {
-    stream: TcpStream,
+    stream: Stream,
     /// As received.
     incoming: BytesMut,
     /// Without the marks between chunks.

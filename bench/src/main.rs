@@ -1,5 +1,6 @@
 //! Coracle's load generator: one service under load, or two of them in turn.
 
+mod access;
 mod as_etcd;
 mod cluster;
 mod compare;
@@ -37,6 +38,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::access::{Access, Door};
 use crate::cluster::{Kind, Program};
 use crate::compare::{Campaign, Stage, alternate};
 use crate::load::Plan;
@@ -83,7 +85,8 @@ enum Command {
 
 #[derive(Args)]
 struct Run {
-    /// A node of a running service; repeat it for each node. Without it a cluster is started and stopped
+    /// A node of a running service; repeat it for each node. Without it a cluster is started and stopped.
+    /// Coracle is sent the token in `CORACLE_TOKEN`
     #[arg(long = "url")]
     urls: Vec<String>,
     /// Server processes of the running service, to know their CPU and memory
@@ -208,6 +211,10 @@ struct ProgramOptions {
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ServiceName {
     Coracle,
+    /// Coracle, closed: callers have a token whose role has twenty rules
+    Closed,
+    /// Coracle with TLS, for clients and among the nodes
+    Tls,
     Etcd,
     #[value(name = "zookeeper")]
     ZooKeeper,
@@ -326,6 +333,13 @@ fn seconds(name: &str, value: f64) -> Result<Duration> {
 async fn run_against(run: Run) -> Result<()> {
     let hosts: Vec<String> = run.urls.iter().map(|url| host(url)).collect::<Result<_>>()?;
     let kind = run.service.kind();
+    ensure!(run.service.door() == Door::Plain, "closed and tls are for clusters that are started here");
+    if let Ok(token) = std::env::var("CORACLE_TOKEN")
+        && kind == Kind::Coracle
+        && !token.is_empty()
+    {
+        Access::token(&token)?.use_at(&hosts);
+    }
     let connections = *run.load.connections.first().context("no connections")?;
     let setting = Setting {
         campaign: record::now(),
@@ -396,7 +410,9 @@ impl ProgramOptions {
 
     fn program(&self, service: ServiceName, connections: &[Connections]) -> Result<Program> {
         let path = match service {
-            ServiceName::Coracle => existing(&self.coracle).context("build it with cargo build --release")?,
+            ServiceName::Coracle | ServiceName::Closed | ServiceName::Tls => {
+                existing(&self.coracle).context("build it with cargo build --release")?
+            }
             ServiceName::Etcd => {
                 let fetched = || peers::etcd_in(&peers::cache());
                 existing(&self.etcd.clone().unwrap_or_else(fetched))
@@ -405,28 +421,43 @@ impl ProgramOptions {
             ServiceName::ZooKeeper => existing(&self.zookeeper).context("Debian's package is zookeeper")?,
             ServiceName::Nats => existing(&self.nats).context("Debian's package is nats-server")?,
         };
-        let arguments = match service {
-            ServiceName::Coracle => self.coracle_arguments.clone(),
-            ServiceName::Etcd | ServiceName::ZooKeeper | ServiceName::Nats => Vec::new(),
-        };
-        let connections = connections.to_vec();
-        Ok(Program { kind: service.kind(), title: service.title().to_owned(), path, arguments, connections })
+        let arguments =
+            if service.kind() == Kind::Coracle { self.coracle_arguments.clone() } else { Vec::new() };
+        let (connections, door) = (connections.to_vec(), service.door());
+        Ok(Program {
+            kind: service.kind(),
+            title: service.title().to_owned(),
+            path,
+            arguments,
+            door,
+            connections,
+        })
     }
 }
 
 impl ServiceName {
     const fn kind(self) -> Kind {
         match self {
-            Self::Coracle => Kind::Coracle,
+            Self::Coracle | Self::Closed | Self::Tls => Kind::Coracle,
             Self::Etcd => Kind::Etcd,
             Self::ZooKeeper => Kind::ZooKeeper,
             Self::Nats => Kind::Nats,
         }
     }
 
+    const fn door(self) -> Door {
+        match self {
+            Self::Closed => Door::Closed,
+            Self::Tls => Door::Tls,
+            _ => Door::Plain,
+        }
+    }
+
     const fn title(self) -> &'static str {
         match self {
             Self::Coracle => "Coracle",
+            Self::Closed => "Coracle, closed",
+            Self::Tls => "Coracle, TLS",
             Self::Etcd => "etcd",
             Self::ZooKeeper => "ZooKeeper",
             Self::Nats => "NATS JetStream, no fsync",
@@ -448,7 +479,10 @@ fn existing(path: &Path) -> Result<PathBuf> {
 
 /// `host:port` of a plain URL, or of text that is just that.
 fn host(url: &str) -> Result<String> {
-    ensure!(!url.starts_with("https://"), "TLS is not measured url={url}");
+    ensure!(
+        !url.starts_with("https://"),
+        "TLS is measured on clusters that are started here: --service tls url={url}"
+    );
     let host = url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/');
     ensure!(host.contains(':') && !host.contains('/'), "not a node's URL url={url}");
     Ok(host.to_owned())

@@ -12,6 +12,7 @@ fn script(directory: &std::path::Path, text: &str) -> Program {
     fs::write(&path, text).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     Program {
+        door: crate::access::Door::Plain,
         kind: Kind::Coracle,
         title: "script".to_owned(),
         path,

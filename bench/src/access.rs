@@ -1,0 +1,112 @@
+//! How a cluster of Coracle is entered: with a token, by TLS, or plainly. Every connection to a node looks it up here.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Read;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::{Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use serde_json::json;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use crate::http1::{Connection, Request};
+
+/// Of the role that a closed cluster is measured with. Those that allow the work are the last.
+const RULES: usize = 20;
+
+static BY_HOST: Mutex<BTreeMap<String, Access>> = Mutex::new(BTreeMap::new());
+
+/// What a cluster that is started asks of its callers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Door {
+    Plain,
+    Closed,
+    /// For clients and among the nodes.
+    Tls,
+}
+
+#[derive(Clone, Default)]
+pub struct Access {
+    /// A whole header line, or nothing.
+    pub authorization: String,
+    pub tls: Option<TlsConnector>,
+}
+
+impl Access {
+    pub fn of(host: &str) -> Self {
+        BY_HOST.lock().unwrap_or_else(PoisonError::into_inner).get(host).cloned().unwrap_or_default()
+    }
+
+    pub fn token(token: &str) -> Result<Self> {
+        let token = token.trim();
+        ensure!(token.bytes().all(|byte| byte.is_ascii_graphic()), "the token is not one word of ASCII");
+        Ok(Self { authorization: format!("authorization: Bearer {token}\r\n"), tls: None })
+    }
+
+    /// From now on, for these nodes.
+    pub fn use_at(&self, hosts: &[String]) {
+        let mut all = BY_HOST.lock().unwrap_or_else(PoisonError::into_inner);
+        all.extend(hosts.iter().map(|host| (host.clone(), self.clone())));
+    }
+
+    /// Makes certificates in a directory: whom they let in, and the arguments of each node.
+    pub fn tls(directory: &Path) -> Result<(Self, Vec<String>)> {
+        let mut authority = CertificateParams::default();
+        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        authority.distinguished_name.push(DnType::CommonName, "coracle-bench");
+        let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+        let key = KeyPair::generate()?;
+        let node = CertificateParams::new(["127.0.0.1".to_owned()])?.signed_by(&key, &authority)?;
+        fs::create_dir_all(directory)?;
+        let mut arguments = Vec::new();
+        for (name, pem, flags) in [
+            ("ca.pem", authority.pem(), &["--peer-tls-ca"][..]),
+            ("node.pem", node.pem(), &["--tls-cert", "--peer-tls-cert"]),
+            ("node.key", key.serialize_pem(), &["--tls-key", "--peer-tls-key"]),
+        ] {
+            let file = directory.join(name);
+            fs::write(&file, pem)?;
+            arguments.extend(flags.iter().map(|flag| format!("{flag}={}", file.display())));
+        }
+        let mut roots = RootCertStore::empty();
+        roots.add(authority.der().clone())?;
+        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        Ok((Self { tls: Some(Arc::new(config).into()), ..Self::default() }, arguments))
+    }
+}
+
+/// Closes the cluster of these nodes, and enters it from now on with a role of [`RULES`] rules.
+pub async fn close(hosts: &[String]) -> Result<()> {
+    let (admin, bench) = (draw()?, draw()?);
+    let mut allow: Vec<_> = (2..RULES).map(|team| format!("read,write kv/area-{team}/*")).collect();
+    allow.extend(["read,write kv/watch/*", "admin */bench*"].map(String::from));
+    let mut connection = Connection::dial(&hosts[0]).await?;
+    for (method, path, body) in [
+        ("PUT", "roles/bench", json!({ "allow": allow })),
+        ("PUT", "tokens/bench", json!({ "roles": ["bench"], "token": bench })),
+        ("POST", "init", json!({ "token": admin })),
+    ] {
+        let body = body.to_string();
+        let request = Request {
+            method,
+            path: format_args!("/v1/auth/{path}"),
+            headers: format_args!("content-type: application/json\r\n"),
+            body: body.as_bytes(),
+        };
+        let status = connection.call(request).await?.status;
+        ensure!(status == 201, "{method} /v1/auth/{path} answers {status}");
+    }
+    Access::token(&bench)?.use_at(hosts);
+    Ok(())
+}
+
+fn draw() -> Result<String> {
+    let mut random = [0; 32];
+    fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
+    Ok(format!("cor_{}", URL_SAFE_NO_PAD.encode(random)))
+}
