@@ -260,6 +260,43 @@ tests:
           - exp_labels: {severity: warning, job: coracle, instance: a, setting: tls_cert}
             exp_annotations: {summary: "tls_cert of a is valid for less than two weeks"}
 
+  - name: "CoracleCredentialsRefused: not for a key that comes a little after its certificate"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_credentials_refused{job="coracle", instance="a", port="peers"}', values: 1x2 0x2 1x10}
+    alert_rule_test:
+      - {alertname: CoracleCredentialsRefused, eval_time: 9m, exp_alerts: []}
+      - alertname: CoracleCredentialsRefused
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, instance: a, port: peers}
+            exp_annotations: {summary: "a cannot use its new credentials for peers"}
+
+  - name: "CoracleRevocationsOld: from its next update on"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_crl_next_update_timestamp_seconds{job="coracle", instance="a", setting="peer_tls_crl"}', values: 300x10}
+    alert_rule_test:
+      - {alertname: CoracleRevocationsOld, eval_time: 4m, exp_alerts: []}
+      - alertname: CoracleRevocationsOld
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, instance: a, setting: peer_tls_crl}
+            exp_annotations: {summary: "peer_tls_crl of a is past its next update"}
+
+  - name: "CoracleOpen: not during a rolling change"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_open{job="coracle", instance="a", door="peers"}', values: 1x70}
+      - {series: 'coracle_open{job="coracle", instance="b", door="peers"}', values: 1x20 0x50}
+    alert_rule_test:
+      - {alertname: CoracleOpen, eval_time: 59m, exp_alerts: []}
+      - alertname: CoracleOpen
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, instance: a, door: peers}
+            exp_annotations: {summary: "a lets in anybody at its port for peers"}
+
   - name: "CoracleBackupOld: the newest of any node counts"
     interval: 1m
     input_series:

@@ -131,6 +131,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.setting }} of {{ $labels.instance }} is valid for less than two weeks"
+      - alert: CoracleCredentialsRefused
+        expr: coracle_credentials_refused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its new credentials for {{ $labels.port }}"
+      - alert: CoracleRevocationsOld
+        expr: time() > coracle_crl_next_update_timestamp_seconds
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.setting }} of {{ $labels.instance }} is past its next update"
+      - alert: CoracleOpen
+        expr: coracle_open == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lets in anybody at its port for {{ $labels.door }}"
       - alert: CoracleBackupOld
         expr: time() - max by (job) (coracle_backup_last_success_timestamp_seconds) > 26 * 3600
         for: 2h

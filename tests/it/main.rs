@@ -9,6 +9,7 @@ mod claims;
 mod commands;
 mod corruption;
 mod crash;
+mod credentials;
 mod curl;
 mod cut_off;
 mod descriptors;

@@ -20,7 +20,7 @@ async fn a_hangup_stops_nothing_and_only_a_further_interrupt_hurries() {
     node.start();
     node.ready().await;
     node.signal(Signal::HUP);
-    says(node, "SIGHUP changes nothing").await;
+    says(node, "SIGHUP: certificates").await;
     node.http().get("/readyz").expect(200).await;
 
     let mut slow = TcpStream::connect(node.address()).expect("it listens");

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
+    ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
+    date_time_ymd,
 };
 
 /// Makes TLS work in this process.
@@ -32,6 +33,7 @@ pub struct Authority {
 pub struct Identity {
     pub certificate: PathBuf,
     pub key: PathBuf,
+    serial: u64,
 }
 
 impl Identity {
@@ -82,18 +84,59 @@ impl Authority {
         })
     }
 
+    /// One that is valid until this year begins.
+    #[must_use]
+    pub fn issue_until(&self, name: &str, year: i32) -> Identity {
+        self.issue_with(name, |params| params.not_after = date_time_ymd(year, 1, 1))
+    }
+
+    /// Writes its revocation list, always to the same file.
+    #[must_use]
+    pub fn revoke(&self, revoked: &[&Identity]) -> PathBuf {
+        self.revoke_until(2100, revoked)
+    }
+
+    /// The same with the year of the next update.
+    ///
+    /// # Panics
+    /// If it cannot be made.
+    #[must_use]
+    pub fn revoke_until(&self, year: i32, revoked: &[&Identity]) -> PathBuf {
+        let entry = |one: &&Identity| RevokedCertParams {
+            serial_number: one.serial.into(),
+            revocation_time: date_time_ymd(2000, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: date_time_ymd(2000, 1, 1),
+            next_update: date_time_ymd(year, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let file = self.folder.join(format!("{}.crl", self.name));
+        fs::write(&file, list.signed_by(&self.issuer).and_then(|list| list.pem()).expect("signed"))
+            .expect("a file");
+        file
+    }
+
     fn issue_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let mut params = CertificateParams::new(names).expect("good names");
         params.distinguished_name.push(DnType::CommonName, name);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let serial = rand::random();
+        params.serial_number = Some(SerialNumber::from(serial));
         change(&mut params);
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("signed");
         let identity = Identity {
             certificate: self.folder.join(format!("{name}.crt.pem")),
             key: self.folder.join(format!("{name}.key.pem")),
+            serial,
         };
         fs::write(&identity.certificate, certificate.pem()).expect("a file");
         fs::write(&identity.key, key.serialize_pem()).expect("a file");

@@ -1,15 +1,17 @@
 //! The fields of a certificate that rustls does not hand out.
 //!
-//! Reads only the operator's files and certificates that were verified; anything unexpected is `None`.
+//! Reads the operator's files and the certificates that others show; anything unexpected is `None`.
 
 use std::ops::RangeInclusive;
 
 const BOOLEAN: u8 = 0x01;
 const OID: u8 = 0x06;
-const SEQUENCE: u8 = 0x30;
+pub(crate) const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa3;
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
+const OWN_KEY: &[u8] = &[0x55, 0x1d, 0x0e];
+const ISSUER_KEY: &[u8] = &[0x55, 0x1d, 0x23];
 const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
 const CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
 const PURPOSES: &[u8] = &[0x55, 0x1d, 0x25];
@@ -35,9 +37,13 @@ impl Role {
 pub struct Facts<'a> {
     /// In seconds of the Unix epoch.
     pub valid: RangeInclusive<u64>,
+    /// As it is written, without tag and length.
+    pub serial: &'a [u8],
     pub(crate) is_version_1: bool,
     pub(crate) issuer: &'a [u8],
-    subject: &'a [u8],
+    pub(crate) subject: &'a [u8],
+    /// Its algorithm and its bits.
+    pub(crate) key: &'a [u8],
     extensions: &'a [u8],
 }
 
@@ -46,16 +52,17 @@ impl<'a> Facts<'a> {
     pub fn of(certificate: &'a [u8]) -> Option<Self> {
         let mut fields = elements(sequence(sequence(certificate)?)?).peekable();
         let is_version_1 = fields.next_if(|(tag, _)| *tag == VERSION).is_none();
-        // Behind serial number and signature algorithm.
-        let issuer = fields.nth(2)?.1;
+        let serial = fields.next()?.1;
+        // Behind the signature algorithm.
+        let issuer = fields.nth(1)?.1;
         let mut times = elements(fields.next()?.1).map(|(_, text)| time(text));
         let valid = times.next()??..=times.next()??;
-        let subject = fields.next()?.1;
+        let (subject, key) = (fields.next()?.1, fields.next()?.1);
         let extensions = match fields.find(|(tag, _)| *tag == EXTENSIONS) {
             Some((_, extensions)) => sequence(extensions)?,
             None => &[],
         };
-        Some(Self { valid, is_version_1, issuer, subject, extensions })
+        Some(Self { valid, serial, is_version_1, issuer, subject, key, extensions })
     }
 
     /// The last (most specific) common name of the subject.
@@ -76,12 +83,31 @@ impl<'a> Facts<'a> {
         texts.filter_map(|(_, name)| str::from_utf8(name).ok())
     }
 
+    /// Whether it says that this one has signed it. The signature is not looked at.
+    #[must_use]
+    pub fn names_as_issuer(&self, authority: &Facts<'_>) -> bool {
+        self.issuer == authority.subject
+    }
+
+    /// What it calls its own key.
+    pub(crate) fn own_key(&self) -> Option<&'a [u8]> {
+        Some(element(value(self.extensions, OWN_KEY)?.1)?.1)
+    }
+
+    /// What it calls the key that has signed it.
+    pub(crate) fn issuer_key(&self) -> Option<&'a [u8]> {
+        const NAME_OF_KEY: u8 = 0x80;
+        let (tag, name, _) = element(sequence(value(self.extensions, ISSUER_KEY)?.1)?)?;
+        (tag == NAME_OF_KEY).then_some(name)
+    }
+
     pub(crate) fn has_alternative_names(&self) -> bool {
         value(self.extensions, ALTERNATIVE_NAMES).is_some()
     }
 
     /// Whether it may sign others. One that does not say so may if it is a root, or of a version that cannot say it.
-    pub(crate) fn is_authority(&self) -> bool {
+    #[must_use]
+    pub fn is_authority(&self) -> bool {
         match value(self.extensions, CONSTRAINTS) {
             Some((_, said)) => matches!(sequence(said).and_then(element), Some((BOOLEAN, [1..=0xff], _))),
             None => self.is_version_1 || self.issuer == self.subject,
@@ -110,7 +136,7 @@ pub(crate) fn trusted_for(role: Role, section: &[u8]) -> Option<&[u8]> {
 }
 
 /// A DER element at the front of `input`: its tag, its content, what follows it.
-fn element(input: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+pub(crate) fn element(input: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = input.split_first()?;
     let (&first, rest) = rest.split_first()?;
     let (length, rest) = if first < 0x80 {
@@ -126,7 +152,7 @@ fn element(input: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((tag, content, rest))
 }
 
-fn elements(mut input: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+pub(crate) fn elements(mut input: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (tag, content, rest) = element(input)?;
         input = rest;
@@ -134,18 +160,18 @@ fn elements(mut input: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     })
 }
 
-fn sequence(input: &[u8]) -> Option<&[u8]> {
+pub(crate) fn sequence(input: &[u8]) -> Option<&[u8]> {
     element(input).and_then(|(tag, content, _)| (tag == SEQUENCE).then_some(content))
 }
 
 /// Among attributes or extensions, each of which begins with its OID and ends with its value.
-fn value<'a>(list: &'a [u8], oid: &[u8]) -> Option<(u8, &'a [u8])> {
+pub(crate) fn value<'a>(list: &'a [u8], oid: &[u8]) -> Option<(u8, &'a [u8])> {
     let (_, found) = elements(list).filter(|(_, one)| elements(one).next() == Some((OID, oid))).last()?;
     elements(found).last()
 }
 
 /// `YYMMDDhhmmssZ`, or the same with its century (RFC 5280, 4.1.2.5).
-fn time(text: &[u8]) -> Option<u64> {
+pub(crate) fn time(text: &[u8]) -> Option<u64> {
     let text = str::from_utf8(text).ok()?.strip_suffix('Z')?;
     let (day, hour) = text.split_at_checked(text.len().checked_sub(6)?)?;
     let century = match day.len() {

@@ -5,7 +5,10 @@
 mod der;
 mod identity;
 mod pem;
+mod pinned;
 mod refusal;
+mod revoked;
+mod secret;
 mod trust;
 mod verifier;
 
@@ -18,6 +21,8 @@ pub use der::{Facts, Role};
 pub use identity::Identity;
 pub use pem::certificates;
 pub use refusal::Refusal;
+pub use revoked::Revoked;
+pub use secret::Secret;
 pub use trust::Trust;
 
 /// Certificates or a key that cannot be used. `Display` names the file and what is wrong.

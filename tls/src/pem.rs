@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use crate::der::{self, Facts, Role};
 use crate::{TlsError, unusable};
 
+pub(crate) const LIST: &str = "the revocation list";
 const BEGIN: &str = "-----BEGIN ";
 const ENCRYPTED: &str = "it is encrypted: `openssl pkey -in FILE -out plain.key` takes the passphrase off";
 
@@ -44,6 +45,19 @@ pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
             // By its content: programs write one form under the label of another.
             Some(section) => section.bytes()?.try_into().map_err(|_| section.damaged()),
             None => bytes.to_vec().try_into().map_err(|_| instead(&text)),
+        }
+    })
+}
+
+/// The revocation lists of a file; at least one.
+pub(crate) fn revocations(path: &Path) -> Result<Vec<Vec<u8>>, TlsError> {
+    read(LIST, path, |bytes| {
+        let text = ascii(bytes);
+        let lists = sections(&text).filter(|section| section.label == "X509 CRL");
+        match lists.map(|section| section.bytes()).collect::<Result<Vec<_>, _>>()? {
+            lists if !lists.is_empty() => Ok(lists),
+            _ if bytes.first() == Some(&der::SEQUENCE) => Ok(vec![bytes.to_vec()]),
+            _ => Err(instead(&text)),
         }
     })
 }

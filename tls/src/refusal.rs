@@ -19,7 +19,8 @@ pub enum Refusal {
     Ours(&'static str),
 }
 
-const ALERTS: [(Alert, &str); 7] = [
+const ALERTS: [(Alert, &str); 8] = [
+    (Alert::CertificateRevoked, "it refuses our certificate, which is revoked"),
     (Alert::CertificateRequired, "it requires a client certificate"),
     (Alert::CertificateExpired, "it refuses our certificate, which has expired or is not valid yet"),
     (Alert::UnknownCA, "it refuses our certificate, whose authority it does not trust"),
@@ -64,6 +65,7 @@ impl Refusal {
             E::Other(_) if is("CaUsedAsEndEntity") => return Self::Foreign,
             E::Other(_) if is("UnsupportedCertVersion") => "is of version 1: sign it again, with a subjectAltName".to_owned(),
             E::ExpiredContext { not_after, .. } => format!("has expired at {}", date(*not_after)),
+            E::Revoked => "is revoked".to_owned(),
             E::Expired => "has expired: it ends before it begins".to_owned(),
             E::NotValidYetContext { not_before, .. } => format!("is not valid before {}: are the clocks right?", date(*not_before)),
             E::InvalidPurpose | E::InvalidPurposeContext { .. } => {

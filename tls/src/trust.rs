@@ -11,13 +11,14 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, DistinguishedName, RootCertStore, SupportedProtocolVersion};
 
 use crate::verifier::{Clients, Servers};
-use crate::{Facts, Identity, Refusal, Role, TlsError, pem, provider, unusable};
+use crate::{Facts, Identity, Refusal, Revoked, Role, TlsError, pem, provider, unusable};
 
 /// See the module.
 pub struct Trust {
     listed: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
     system: Option<Arc<dyn ServerCertVerifier>>,
+    revoked: Arc<Revoked>,
 }
 
 impl Trust {
@@ -38,7 +39,23 @@ impl Trust {
                 listed.push(certificate);
             }
         }
-        Ok(Self { listed, roots: Arc::new(roots), system: None })
+        Ok(Self { listed, roots: Arc::new(roots), system: None, revoked: Arc::default() })
+    }
+
+    /// Believe nobody whom the revocation lists in this file name.
+    ///
+    /// # Errors
+    /// It cannot be used.
+    pub fn except(mut self, lists: Option<&Path>) -> Result<Self, TlsError> {
+        if let Some(file) = lists {
+            self.revoked = Arc::new(Revoked::read(file, &self.listed)?);
+        }
+        Ok(self)
+    }
+
+    #[must_use]
+    pub fn revoked(&self) -> Arc<Revoked> {
+        self.revoked.clone()
     }
 
     /// Also believe the servers that the system believes. One without authorities believes none.
@@ -70,6 +87,7 @@ impl Trust {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(Servers {
                 listed: self.listed.clone(),
+                revoked: self.revoked(),
                 chains,
                 algorithms,
             }));
@@ -93,7 +111,14 @@ impl Trust {
         let mut issuers = self.roots.subjects();
         issuers.extend(leaves.map(|facts| DistinguishedName::in_sequence(facts.issuer)));
         let algorithms = provider().signature_verification_algorithms;
-        Ok(Arc::new(Clients { listed: self.listed.clone(), chains, issuers, algorithms, is_required }))
+        Ok(Arc::new(Clients {
+            listed: self.listed.clone(),
+            revoked: self.revoked(),
+            chains,
+            issuers,
+            algorithms,
+            is_required,
+        }))
     }
 
     /// What such a server would say of this client now.

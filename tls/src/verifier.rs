@@ -1,6 +1,7 @@
 //! The one rule beside those of rustls: a certificate that is itself among the trusted ones needs nobody's signature.
 //!
 //! It must be the same byte for byte. Its time, purpose and host count as ever, and who shows it proves to have its key.
+//! A [revoked](Revoked) one counts neither way.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,15 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use crate::{Facts, Role};
+use crate::{Facts, Revoked, Role};
+
+fn unrevoked(
+    revoked: &Revoked,
+    shown: &CertificateDer<'_>,
+    chain: &[CertificateDer<'_>],
+) -> Result<(), Error> {
+    if revoked.any(chain.iter().chain([shown])) { Err(CertificateError::Revoked.into()) } else { Ok(()) }
+}
 
 fn check(listed: &[u8], role: Role, time: UnixTime) -> Result<Facts<'_>, CertificateError> {
     let facts = Facts::of(listed).ok_or(CertificateError::BadEncoding)?;
@@ -33,6 +42,7 @@ fn check(listed: &[u8], role: Role, time: UnixTime) -> Result<Facts<'_>, Certifi
 #[derive(Debug)]
 pub(crate) struct Servers {
     pub listed: Vec<CertificateDer<'static>>,
+    pub revoked: Arc<Revoked>,
     /// The first that knows the authority decides.
     pub chains: Vec<Arc<dyn ServerCertVerifier>>,
     pub algorithms: WebPkiSupportedAlgorithms,
@@ -47,6 +57,7 @@ impl ServerCertVerifier for Servers {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        unrevoked(&self.revoked, shown, chain)?;
         if !self.listed.contains(shown) {
             let unknown = Error::from(CertificateError::UnknownIssuer);
             let mut verdicts =
@@ -88,6 +99,7 @@ impl ServerCertVerifier for Servers {
 #[derive(Debug)]
 pub(crate) struct Clients {
     pub listed: Vec<CertificateDer<'static>>,
+    pub revoked: Arc<Revoked>,
     /// `None` if no authority is listed.
     pub chains: Option<Arc<dyn ClientCertVerifier>>,
     /// Browsers, Go and Java show only a certificate of one of these.
@@ -103,6 +115,7 @@ impl ClientCertVerifier for Clients {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        unrevoked(&self.revoked, shown, chain)?;
         if !self.listed.contains(shown) {
             let chains = self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?;
             return chains.verify_client_cert(shown, chain, now);

@@ -5,8 +5,8 @@ use clap_complete::Shell;
 
 use crate::connection::Connection;
 use crate::{
-    barrier, bench, cluster, counter, dashes, dev, election, events, fence, group, import_etcd, kv, latch,
-    lock, queue, ready, restore, semaphore, serve, service, session, snapshot, topic, txn, upkeep,
+    barrier, bench, cert, cluster, counter, dashes, dev, election, events, fence, group, import_etcd, kv,
+    latch, lock, queue, ready, restore, semaphore, serve, service, session, snapshot, topic, txn, upkeep,
 };
 
 /// Coordination service: replicated keys, locks and sessions, driven by plain HTTP.
@@ -48,6 +48,9 @@ pub enum Command {
     Serve(serve::Serve),
     /// Run a throw-away cluster on this machine
     Dev(dev::Dev),
+    /// Make certificates, and a secret for the nodes
+    #[command(subcommand)]
+    Cert(cert::Cert),
     /// Keys and values
     #[command(subcommand)]
     Kv(kv::Kv),

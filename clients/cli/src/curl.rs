@@ -97,6 +97,7 @@ pub fn show(
         command,
         Command::Serve(_)
             | Command::Dev(_)
+            | Command::Cert(_)
             | Command::Snapshot(Snapshot::Verify { .. } | Snapshot::Restore(_))
             | Command::Recover(_)
             | Command::Completion { .. }

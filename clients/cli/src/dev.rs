@@ -12,6 +12,7 @@ use coracle_server::{NOTIFY_SOCKET, config};
 use futures::future::join_all;
 
 use crate::dev_ports::{self, BASE_MAX, ports};
+use crate::dev_tls::{self, Certificates};
 use crate::ephemeral::Ephemeral;
 use crate::exit::Failure;
 use crate::supervisor::{Command, Running, Signal, Signals, program};
@@ -24,7 +25,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(12);
 /// Real processes with data directories of their own; Ctrl-C stops them
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  coracle dev\n  coracle dev --ephemeral\n  coracle dev --nodes 5 --base-port 9000\n  \
+    after_help = "Examples:\n  coracle dev\n  coracle dev --ephemeral\n  coracle dev --nodes 5 --base-port 9000\n  coracle dev --tls\n  \
                         coracle dev --ephemeral --respawn    kill nodes as you like: they come back\n\n\
                         Each node writes its log to DIR/NAME.log; its process id is in DIR/NAME.pid.\n\
                         Kill one to see the others go on: kill -9 $(cat coracle-dev/n1.pid)"
@@ -39,6 +40,9 @@ pub struct Dev {
     /// Start a node again when it ends, after a second
     #[arg(long)]
     respawn: bool,
+    /// Speak TLS with clients and between the nodes, with certificates made for it
+    #[arg(long)]
+    tls: bool,
     /// Clients of the first node; its peers on the next, each further node 100 higher
     #[arg(long, default_value_t = 7070, value_parser = clap::value_parser!(u16).range(1..=i64::from(BASE_MAX)))]
     base_port: u16,
@@ -78,12 +82,13 @@ pub async fn run(dev: Dev) -> Result<(), Failure> {
     // A temporary directory is locked already.
     let _occupied = temporary.is_none().then(|| occupy(&data)).transpose()?;
     let mut nodes = Vec::new();
-    let mut result = start(&dev, &data, &mut nodes).await;
+    let tls = dev.tls.then(|| Certificates::make(&data)).transpose()?;
+    let mut result = start(&dev, &data, tls.as_ref(), &mut nodes).await;
     if result.is_ok() {
         result = tokio::select! {
-            ready = ready(&mut nodes) => match ready {
+            ready = ready(&mut nodes, tls.as_ref()) => match ready {
                 Ok(()) => {
-                    print_hints(&nodes);
+                    print_hints(&nodes, tls.as_ref());
                     watch_over(&mut nodes, dev.respawn, &signals).await;
                     Ok(())
                 }
@@ -100,6 +105,9 @@ pub async fn run(dev: Dev) -> Result<(), Failure> {
                 let _ = std::fs::remove_dir_all(data.join(&node.name));
                 let _ = std::fs::remove_file(&node.log);
                 let _ = std::fs::remove_file(&node.pid);
+            }
+            if dev.tls {
+                let _ = std::fs::remove_dir_all(data.join(dev_tls::FOLDER));
             }
             // Only if nothing else is in it.
             let _ = std::fs::remove_dir(&data);
@@ -139,16 +147,23 @@ fn arguments(base: u16, nodes: u16, index: u16, data: &Path) -> Vec<OsString> {
     arguments
 }
 
-async fn start(dev: &Dev, data: &Path, nodes: &mut Vec<Node>) -> Result<(), Failure> {
+async fn start(
+    dev: &Dev,
+    data: &Path,
+    tls: Option<&Certificates>,
+    nodes: &mut Vec<Node>,
+) -> Result<(), Failure> {
     for index in 0..dev.nodes {
         let name = format!("n{}", index + 1);
         let log = data.join(format!("{name}.log"));
         File::create(&log).map_err(|e| Failure::Other(format!("{e} path={}", log.display())))?;
         let mut argv = vec![program::installed().into_os_string()];
         argv.extend(arguments(dev.base_port, dev.nodes, index, data));
+        argv.extend(tls.map(|tls| tls.for_node(&name)).transpose()?.unwrap_or_default());
         let pid = data.join(format!("{name}.pid"));
         let process = spawn(&argv, &log, &pid).await?;
-        let url = format!("http://127.0.0.1:{}", ports(dev.base_port, index).0);
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let url = format!("{scheme}://127.0.0.1:{}", ports(dev.base_port, index).0);
         nodes.push(Node { name, url, log, pid, argv, process });
     }
     Ok(())
@@ -164,11 +179,12 @@ async fn spawn(argv: &[OsString], log: &Path, pid: &Path) -> Result<Running<'sta
 }
 
 /// Wait until every node serves.
-async fn ready(nodes: &mut [Node]) -> Result<(), Failure> {
+async fn ready(nodes: &mut [Node], tls: Option<&Certificates>) -> Result<(), Failure> {
     let end = Instant::now() + READY_WITHIN;
     for node in nodes {
         let client = Coracle::builder()
             .endpoints([&node.url])
+            .tls(tls.map(Certificates::client).unwrap_or_default())
             .deadline(Duration::from_millis(500))
             .attempt_timeout(Duration::from_millis(500))
             .build()?;
@@ -200,18 +216,20 @@ fn died(node: &Node, status: ExitStatus) -> Failure {
     Failure::Other(format!("{} ended: {status} log={}\n  {tail}", node.name, node.log.display()))
 }
 
-fn print_hints(nodes: &[Node]) {
+fn print_hints(nodes: &[Node], tls: Option<&Certificates>) {
     let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return };
     for node in nodes {
         println!("{}", node.line());
     }
+    let variables = tls.map(|tls| format!("\n  export {}", tls.variables())).unwrap_or_default();
+    let curl = if tls.is_some() { r#"curl --cacert "$CORACLE_CACERT""# } else { "curl" };
     println!(
-        "\nTry:\n  export C={first} CORACLE_URL={all}\n  \
-         curl $C/v1/kv/app/color -X PUT -d blue\n  \
-         curl {last}/v1/kv/app/color\n  \
-         curl -N \"$C/v1/kv?prefix=app/&watch=true\"\n  \
-         curl -X POST \"$C/v1/locks/deploy/acquire?ttl=30s&wait=1m\"\n  \
-         curl $C/v1/cluster\n  \
+        "\nTry:\n  export C={first} CORACLE_URL={all}{variables}\n  \
+         {curl} $C/v1/kv/app/color -X PUT -d blue\n  \
+         {curl} {last}/v1/kv/app/color\n  \
+         {curl} -N \"$C/v1/kv?prefix=app/&watch=true\"\n  \
+         {curl} -X POST \"$C/v1/locks/deploy/acquire?ttl=30s&wait=1m\"\n  \
+         {curl} $C/v1/cluster\n  \
          coracle lock deploy -- sleep 10\n  \
          coracle cluster health\n\nCtrl-C stops all.",
         first = first.url,

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use coracle_client::Kv;
@@ -166,7 +167,7 @@ struct TreeWriter<'a> {
 
 impl<'a> TreeWriter<'a> {
     fn new(root: &'a Path) -> Result<Self, Failure> {
-        fs::create_dir_all(root).map_err(|error| at(root, &error))?;
+        private().recursive(true).create(root).map_err(|error| at(root, &error))?;
         let root_bytes = std::path::absolute(root)?.as_os_str().len();
         Ok(Self { root, root_bytes, checked: HashSet::new() })
     }
@@ -237,7 +238,7 @@ impl<'a> TreeWriter<'a> {
                 continue;
             }
             let full = self.root.join(parent);
-            match fs::create_dir(&full) {
+            match private().create(&full) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(at(&full, &error)),
                 _ => {}
             }
@@ -256,7 +257,8 @@ impl<'a> TreeWriter<'a> {
         }
         let full = self.root.join(path);
         let failed = |error: &io::Error| at(&full, error);
-        match fs::symlink_metadata(&full) {
+        let there = fs::symlink_metadata(&full);
+        match &there {
             Ok(there) if there.is_dir() => {
                 return Err(Failure::Other(format!("a directory is in the way path={}", full.display())));
             }
@@ -271,13 +273,24 @@ impl<'a> TreeWriter<'a> {
         let folder = full.parent().unwrap_or(self.root);
         let mut file = tempfile::Builder::new()
             .prefix(".coracle-")
-            .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666))
             .tempfile_in(folder)
             .map_err(|error| failed(&error))?;
+        // A new file is for its owner alone; one that is replaced stays as open as somebody has made it.
+        if let Some(there) = there.ok().filter(fs::Metadata::is_file) {
+            let mode = fs::Permissions::from_mode(there.permissions().mode() & 0o777);
+            // Some file systems have no modes.
+            let _ = file.as_file().set_permissions(mode);
+        }
         file.write_all(content).map_err(|error| failed(&error))?;
         file.persist(&full).map_err(|error| failed(&error.error))?;
         Ok(true)
     }
+}
+
+fn private() -> fs::DirBuilder {
+    let mut builder = fs::DirBuilder::new();
+    builder.mode(0o700);
+    builder
 }
 
 fn at(path: &Path, error: &io::Error) -> Failure {

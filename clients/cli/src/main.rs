@@ -9,6 +9,7 @@ mod args;
 mod barrier;
 mod bench;
 mod bytes_arg;
+mod cert;
 mod claim;
 mod cluster;
 mod cluster_health;
@@ -22,6 +23,7 @@ mod curl;
 mod dashes;
 mod dev;
 mod dev_ports;
+mod dev_tls;
 mod election;
 mod environment;
 mod ephemeral;
@@ -95,6 +97,7 @@ fn run(args: Args) -> Result<(), Failure> {
 fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
     match command {
         Command::Serve(serve) => serve::run(&serve),
+        Command::Cert(cert) => cert::run(cert),
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "coracle", &mut script);
@@ -135,7 +138,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                     Command::Hash => upkeep::hash(connection).await,
                     Command::Bench(bench) => bench::run(connection, bench).await,
                     Command::Version => cluster::version(connection).await,
-                    Command::Serve(_) | Command::Completion { .. } => unreachable!(),
+                    Command::Serve(_) | Command::Cert(_) | Command::Completion { .. } => unreachable!(),
                 }
             });
             // The client gives back what was dropped. A look-up of a name that hangs must not keep the process.

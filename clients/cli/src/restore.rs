@@ -189,6 +189,9 @@ fn report(connection: &Connection, made: &Restored, data: &Path, founders: usize
 
 /// What only the operator can decide.
 fn warn(made: &Restored) {
+    if let Some(warning) = &made.warning {
+        say!("coracle: {warning}");
+    }
     let ended = &made.cluster.ended;
     if ended.keys > 0 {
         say!(

@@ -124,7 +124,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
         let is_by_name = ["cluster remove", "cluster promote", "cluster transfer"];
         let is_local =
             ["serve", "dev", "completion", "recover", "snapshot verify", "snapshot restore", "import-etcd"];
-        let has_none = is_local.contains(&&*path.join(" "));
+        let has_none = is_local.contains(&&*path.join(" ")) || path.first().is_some_and(|it| it == "cert");
         let has_script = [&is_many_calls[..], &is_by_name].concat().contains(&&*path.join(" "));
         let before = tried;
         let examples =

@@ -104,8 +104,7 @@ impl Inner {
         };
         let shared = Arc::new(Shared::new(applied));
         let seen = Arc::new(PeersSeen::new(&identity, wal.clone(), shared.clone(), options.data.clone()));
-        let peers = Peers::new(seen.clone(), options.peer_tls.as_ref())
-            .map_err(|error| StartError::Refused(error.to_string()))?;
+        let peers = Peers::new(seen.clone(), options.keyring.clone());
         for (id, member) in identity.members.iter().filter(|(id, _)| *id != identity.node) {
             peers.learn(*id, member);
         }
@@ -160,14 +159,7 @@ impl Inner {
             raft: RaftDoor { raft: node.raft.clone(), seen: node.peers_seen.clone() },
             node: Arc::downgrade(&node),
         };
-        let server = Server::start(
-            listener,
-            options.peer_tls.as_ref(),
-            Limits::default(),
-            node.peers.clone(),
-            Arc::new(door),
-        )
-        .map_err(|error| StartError::Refused(error.to_string()))?;
+        let server = Server::start(listener, Limits::default(), node.peers.clone(), Arc::new(door));
         *node.server.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
         node.check_that_nobody_misses_it(&identity, &options, has_tried).await?;
         node.post_first_notices(&identity, &options).await?;

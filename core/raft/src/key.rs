@@ -80,6 +80,12 @@ pub fn is_trace(name: &std::ffi::OsStr) -> bool {
     ["LOCK", "IDENTITY.new", FILE, "KEY.new"].iter().any(|trace| name == *trace) || is_of_volume(name)
 }
 
+/// Whether a node makes what has this name in its directory.
+#[must_use]
+pub fn is_of_a_node(name: &std::ffi::OsStr) -> bool {
+    (is_trace(name) && !is_of_volume(name)) || name.to_str().is_some_and(crate::opening::is_forgotten)
+}
+
 /// What file systems and tools put into a directory that people call empty.
 pub(crate) fn is_of_volume(name: &std::ffi::OsStr) -> bool {
     let of_file_systems =

@@ -15,7 +15,7 @@ use crate::forward::{Answer, Ask};
 use crate::inner::Inner;
 pub use crate::leader::settings::{SettingsChange, Wishes};
 pub use crate::looks::Longest;
-use crate::network::tls::PeerTls;
+use crate::network::tls::Keyring;
 use crate::traced::{self, Stage};
 use crate::types::{Member, NodeId};
 pub use crate::wake::Watch;
@@ -31,8 +31,8 @@ pub struct Options {
     pub is_advertised: bool,
     /// Where peers connect.
     pub peer_listen: SocketAddr,
-    /// Certificates between peers; `None` is plain TCP.
-    pub peer_tls: Option<PeerTls>,
+    /// How peers prove themselves to each other; the default is plain TCP.
+    pub keyring: Keyring,
     /// How the cluster is found if the data directory is empty; ignored otherwise.
     pub start: Start,
     /// Settings of the cluster that this node was given. They come into force when all voters were given the same.
@@ -63,7 +63,7 @@ impl Options {
             member,
             is_advertised: false,
             peer_listen,
-            peer_tls: None,
+            keyring: Keyring::default(),
             start,
             wishes: Wishes::default(),
             founding_quota: Settings::default().quota_bytes,

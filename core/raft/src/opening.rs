@@ -6,7 +6,7 @@ use std::sync::Arc;
 use coracle_store::Program;
 
 use crate::disk::Disk;
-use crate::files::{self, Dir, Open};
+use crate::files::{self, Open};
 use crate::identity::{self, Identity};
 use crate::key;
 use crate::members::FOUNDERS;
@@ -181,13 +181,13 @@ pub fn found(members: &[Member], token: &str, own: &Member) -> Result<Identity, 
 }
 
 pub fn create_private(data: &Path) -> std::io::Result<()> {
-    files::current().create_dir_as(data, Dir::Private)
+    files::current().create_dir(data)
 }
 
 /// Put a small file into a data directory, whole or not at all, readable to the owner alone.
 pub fn put(data: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     let (files, new) = (files::current(), data.join(format!("{name}.new")));
-    let file = files.open_as(&new, Open::Private)?;
+    let file = files.open_as(&new, Open::Empty)?;
     file.write_at(&[bytes], 0)?;
     file.sync_all()?;
     files.rename(&new, &data.join(name))?;

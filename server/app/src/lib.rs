@@ -39,6 +39,7 @@ pub mod kv;
 pub mod latch;
 pub mod lock;
 pub mod member;
+pub mod openings;
 pub mod queue;
 pub mod semaphore;
 pub mod service;

@@ -168,10 +168,14 @@ settings! {
     tls_client_ca: Option<PathBuf> = "" "FILE" "Authority that signs client certificates, PEM";
     tls_client_auth: ClientAuth = "none" "MODE" "Client certificates: none, optional or required";
     tls_client_cn: bool = "false" "" "The common name of a client certificate names a user, as its alternative names do";
+    tls_client_crl: Option<PathBuf> = "" "FILE" "Client certificates that are revoked: lists of the authorities in --tls-client-ca, PEM";
     audit_log: Option<PathBuf> = "" "FILE" "Where refusals and all that administers are written, as lines of JSON [default: into the log]";
+    peer_secret_file: Option<PathBuf> = "" "FILE" "Secret by which the nodes prove to each other that they are members, as `coracle cert secret` makes it; while it is changed, one a line";
+    peer_allow_plain: bool = "false" "" "While a running cluster gets a secret or certificates: nodes that have neither still count as members";
     peer_tls_cert: Option<PathBuf> = "" "FILE" "Certificate of this node for its peers, PEM";
     peer_tls_key: Option<PathBuf> = "" "FILE" "Its private key, PEM";
     peer_tls_ca: Option<PathBuf> = "" "FILE" "Authority that signs the certificates of all nodes, PEM";
+    peer_tls_crl: Option<PathBuf> = "" "FILE" "Certificates of nodes that are revoked: lists of the authorities in --peer-tls-ca, PEM";
     allowed_host: Vec<hosts::HostPattern> = "" "HOST,..." "Further names clients may use in the Host header (addresses, localhost, the name of this machine and advertised names always are); *.svc.local allows all below it, * all";
     quota: ByteSize = "2GiB" "SIZE" "Live data above this refuses growth; if nobody sets it, a new cluster takes a quarter of the memory there is where that is less" => rules::positive;
     history_age: Span = "10m" "DURATION" "Old revisions are kept at least this long, unless the next two are exceeded";
@@ -289,6 +293,10 @@ impl Config {
             self.peer_tls_ca.is_some(),
         ]) {
             "peer_tls_cert, peer_tls_key and peer_tls_ca go together".to_owned()
+        } else if self.tls_client_crl.is_some() && self.tls_client_auth == ClientAuth::None {
+            "tls_client_crl needs tls_client_auth: without it no client shows a certificate".to_owned()
+        } else if self.peer_tls_crl.is_some() && self.peer_tls_ca.is_none() {
+            "peer_tls_crl needs peer_tls_cert, peer_tls_key and peer_tls_ca".to_owned()
         } else if !self.join.is_empty() && !founders.is_empty() {
             "join and initial_cluster exclude each other: a node joins a cluster or founds one".to_owned()
         } else if let Some(url) =

@@ -30,6 +30,8 @@ const CONTENTS: &[(&str, &[&str])] = &[
             "ETCD_V2",
             "INSTALLING",
             "OPERATING",
+            "TLS",
+            "PEERS",
             "SIZING",
             "UPGRADING",
             "BACKUP",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coracle_api::{self as api, Span};
 use coracle_app::health::Checks;
 use coracle_app::session::TTL_DEFAULT;
-use coracle_app::{cluster, health};
+use coracle_app::{cluster, health, openings};
 use coracle_raft::node::Status;
 use coracle_recipes::{queue, topic};
 use coracle_store::limits;
@@ -102,7 +102,7 @@ pub async fn livez(mut call: Call) -> Answer {
 }
 
 pub fn alive(edge: &Edge, query: &mut Query) -> Answer {
-    report(query, health::is_alive(edge))
+    report(query, health::is_alive(edge), &[])
 }
 
 /// `GET /readyz`: a linearizable read works now, there is space, and nobody has asked the node to go.
@@ -111,11 +111,13 @@ pub async fn readyz(mut call: Call) -> Answer {
 }
 
 pub async fn ready(edge: &Edge, query: &mut Query, deadline: Instant) -> Answer {
-    report(query, health::is_ready(edge, deadline.min(Instant::now() + READY)).await)
+    let checks = health::is_ready(edge, deadline.min(Instant::now() + READY)).await;
+    report(query, checks, &openings::doors(edge))
 }
 
-/// Lines of checks, `[+]name ok` or `[-]name failed: why`; 503 if one that is not excluded fails.
-pub fn report(query: &mut Query, checks: Checks) -> Answer {
+/// Lines of checks, `[+]name ok` or `[-]name failed: why`; 503 if one that is not excluded fails. A door that is open
+/// is `[!]name open: why`, and fails nothing.
+pub fn report(query: &mut Query, checks: Checks, doors: &[openings::Door]) -> Answer {
     let verbose = query.flag("verbose")?.unwrap_or(false);
     let excluded = query.text("exclude")?.unwrap_or_default();
     query.done()?;
@@ -134,6 +136,9 @@ pub fn report(query: &mut Query, checks: Checks) -> Answer {
                 let _ = writeln!(text, "[-]{name} failed: {why}");
             }
         }
+    }
+    for door in doors.iter().filter(|door| verbose && door.is_open) {
+        let _ = writeln!(text, "[!]{} open: {door}", door.name);
     }
     let status = if failed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     if !failed && !verbose {

@@ -1,81 +1,202 @@
-//! Warnings about the certificates of this node: what peers will refuse, and what expires.
+//! The credentials of this node by its settings, and warnings about them: what peers will refuse, and what expires.
 //!
-//! None keeps a node from starting: it may be alone, or the others may trust more than it does.
+//! No warning keeps a node from starting: it may be alone, or the others may trust more than it does.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use coracle_host::Config;
+use coracle_host::config::{self, Config};
 use coracle_http::Edge;
-use coracle_tls::{Facts, Identity, Refusal, Role, Trust};
-use rustls_pki_types::UnixTime;
+use coracle_raft::network::tls::{ClientAuth, Credentials, EdgeTls, PeerTls};
+use coracle_tls::{Facts, Refusal, Role, TlsError};
 
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 const SOON: u64 = 30 * DAY;
 
-/// The time in which a file is good, as it was read at the start.
+/// What has credentials of its own. All ports for clients share theirs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Port {
+    Clients,
+    Peers,
+}
+
+type Setting<'a> = (&'static str, Option<&'a PathBuf>);
+
+impl Port {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Clients => "clients",
+            Self::Peers => "peers",
+        }
+    }
+
+    /// Certificate, authorities and revocation list.
+    fn settings(self, config: &Config) -> [Setting<'_>; 3] {
+        match self {
+            Self::Clients => [
+                ("tls_cert", config.tls_cert.as_ref()),
+                ("tls_client_ca", config.tls_client_ca.as_ref()),
+                ("tls_client_crl", config.tls_client_crl.as_ref()),
+            ],
+            Self::Peers => [
+                ("peer_tls_cert", config.peer_tls_cert.as_ref()),
+                ("peer_tls_ca", config.peer_tls_ca.as_ref()),
+                ("peer_tls_crl", config.peer_tls_crl.as_ref()),
+            ],
+        }
+    }
+
+    pub fn files(self, config: &Config) -> Vec<PathBuf> {
+        let keys = match self {
+            Self::Clients => [config.tls_key.as_ref(), None],
+            Self::Peers => [config.peer_tls_key.as_ref(), config.peer_secret_file.as_ref()],
+        };
+        self.settings(config).map(|(_, file)| file).into_iter().chain(keys).flatten().cloned().collect()
+    }
+
+    /// Blocks.
+    pub fn read(self, config: &Config) -> Result<(Credentials, Dates), TlsError> {
+        let (credentials, objection) = match self {
+            Self::Clients => (edge_tls(config).map_or(Ok(Credentials::default()), |tls| tls.read())?, None),
+            Self::Peers => {
+                let (tls, secret) = (peer_tls(config), config.peer_secret_file.as_deref());
+                let credentials = Credentials::of_peers(tls.as_ref(), secret, config.peer_allow_plain)?;
+                (credentials, tls.and_then(|tls| tls.objection()))
+            }
+        };
+        let [own, authorities, (list, _)] = self.settings(config);
+        let dates = Dates {
+            own: Term::of(own, Role::Server),
+            authorities: Term::of(authorities, Role::Client),
+            list: credentials.revoked().next_update().map(|next| (list, next)),
+            objection,
+            reminded: None,
+        };
+        Ok((credentials, dates))
+    }
+}
+
+fn edge_tls(config: &Config) -> Option<EdgeTls> {
+    Some(EdgeTls {
+        certificate: config.tls_cert.clone()?,
+        key: config.tls_key.clone()?,
+        client_ca: config.tls_client_ca.clone(),
+        client_crl: config.tls_client_crl.clone(),
+        client_auth: match config.tls_client_auth {
+            config::ClientAuth::None => ClientAuth::None,
+            config::ClientAuth::Optional => ClientAuth::Optional,
+            config::ClientAuth::Required => ClientAuth::Required,
+        },
+    })
+}
+
+fn peer_tls(config: &Config) -> Option<PeerTls> {
+    Some(PeerTls {
+        certificate: config.peer_tls_cert.clone()?,
+        key: config.peer_tls_key.clone()?,
+        ca: config.peer_tls_ca.clone()?,
+        crl: config.peer_tls_crl.clone(),
+    })
+}
+
+/// What there is to say about the credentials of a port as time passes.
+pub struct Dates {
+    own: Option<Term>,
+    authorities: Option<Term>,
+    /// The setting of the revocation list, and its next update.
+    list: Option<(&'static str, u64)>,
+    /// Of a peer with the same files, against this node.
+    objection: Option<Refusal>,
+    reminded: Option<u64>,
+}
+
+impl Dates {
+    fn terms(&self) -> impl Iterator<Item = &Term> {
+        self.own.iter().chain(&self.authorities)
+    }
+
+    /// Why others would refuse this node.
+    pub fn flaw(&self, now: u64) -> Option<String> {
+        let outside = self.own.as_ref().filter(|own| !own.valid.contains(&now));
+        let outside = outside.and_then(|own| {
+            Some(format!("the certificate {} file={}", warning(&own.valid, now)?, own.file.display()))
+        });
+        outside.or_else(|| self.objection())
+    }
+
+    fn objection(&self) -> Option<String> {
+        Some(format!("peers with this --peer-tls-ca will refuse this node: {}", self.objection.as_ref()?))
+    }
+
+    pub fn show(&self, edge: &Edge) {
+        for term in self.terms() {
+            edge.metrics.certificate_expires(term.setting, *term.valid.end());
+        }
+        if let Some((setting, next)) = self.list {
+            edge.metrics.revocations_are_due(setting, next);
+        }
+    }
+
+    /// Warn at first, then daily; and hourly from the moment at which something is over.
+    pub fn remind(&mut self, now: u64) {
+        let ends = self.terms().map(|term| *term.valid.end()).chain(self.list.map(|(_, next)| next));
+        let first_end = ends.min().unwrap_or(u64::MAX);
+        match self.reminded {
+            Some(at) if at > first_end && now < at + HOUR => return,
+            Some(at) if now <= first_end && now < at + DAY => return,
+            Some(_) => {}
+            None => self.objection().into_iter().for_each(|words| tracing::warn!("{words}")),
+        }
+        self.reminded = Some(now);
+        for term in self.terms() {
+            if let Some(warning) = warning(&term.valid, now) {
+                tracing::warn!(setting = term.setting, file = %term.file.display(), "a certificate {warning}");
+            }
+        }
+        if let Some((setting, next)) = self.list.filter(|(_, next)| *next < now) {
+            tracing::warn!(
+                setting,
+                "a revocation list was to be replaced at {}: it stays in force",
+                date(next)
+            );
+        }
+    }
+}
+
+/// The time in which a file is good.
 struct Term {
     setting: &'static str,
     file: PathBuf,
     valid: RangeInclusive<u64>,
 }
 
-/// Warn now, and for as long as the process runs.
-pub fn watch(edge: &Edge) {
-    if let Some(refusal) = objection_of_peers(&edge.config) {
-        tracing::warn!("peers with this --peer-tls-ca will refuse this node: {refusal}");
-    }
-    for term in terms(&edge.config) {
-        edge.metrics.certificate_expires(term.setting, *term.valid.end());
-        tokio::spawn(term.remind());
-    }
-}
-
-fn objection_of_peers(config: &Config) -> Option<Refusal> {
-    let own = Identity::read(config.peer_tls_cert.as_ref()?, config.peer_tls_key.as_ref()?, Role::Client);
-    Trust::read(&config.peer_tls_ca, Role::Client).ok()?.objection(&own.ok()?)
-}
-
-fn terms(config: &Config) -> impl Iterator<Item = Term> {
-    let files = [
-        ("tls_cert", &config.tls_cert, Role::Server),
-        ("tls_client_ca", &config.tls_client_ca, Role::Client),
-        ("peer_tls_cert", &config.peer_tls_cert, Role::Server),
-        ("peer_tls_ca", &config.peer_tls_ca, Role::Client),
-    ];
-    files.into_iter().filter_map(|(setting, file, role)| {
+impl Term {
+    fn of((setting, file): Setting<'_>, role: Role) -> Option<Self> {
         // A pipe can be read only once.
-        let file = file.clone().filter(|file| file.is_file())?;
+        let file = file.filter(|file| file.is_file())?.clone();
         let certificates = coracle_tls::certificates(&file, role).ok()?;
         let times = certificates.iter().filter_map(|one| Some(Facts::of(one)?.valid));
         // A chain needs each of its links; an old authority may stand beside its successor.
-        let end = |valid: &RangeInclusive<u64>| *valid.end();
-        let valid = if setting.ends_with("_ca") { times.max_by_key(end) } else { times.min_by_key(end) }?;
-        Some(Term { setting, file, valid })
-    })
-}
-
-impl Term {
-    async fn remind(self) {
-        loop {
-            let now = UnixTime::now().as_secs();
-            if let Some(warning) = warning(&self.valid, now) {
-                tracing::warn!(setting = self.setting, file = %self.file.display(), "a certificate {warning}");
-            }
-            let pause = self.valid.end().checked_sub(now).map_or(HOUR, |left| DAY.min(left + 1));
-            tokio::time::sleep(Duration::from_secs(pause)).await;
-        }
+        let valid = if setting.ends_with("_ca") {
+            times.max_by_key(|valid| *valid.end())
+        } else {
+            times.reduce(|a, b| *a.start().max(b.start())..=*a.end().min(b.end()))
+        }?;
+        Some(Self { setting, file, valid })
     }
 }
 
+fn date(seconds: u64) -> coracle_api::Instant {
+    coracle_api::Instant::from_unix_ms(seconds * 1000)
+}
+
 fn warning(valid: &RangeInclusive<u64>, now: u64) -> Option<String> {
-    let [start, end] = [valid.start(), valid.end()].map(|at| coracle_api::Instant::from_unix_ms(at * 1000));
+    let [start, end] = [valid.start(), valid.end()].map(|at| date(*at));
     match valid.end().checked_sub(now) {
         _ if now < *valid.start() => Some(format!("is not valid before {start}: is the clock right?")),
-        None => Some(format!("has expired at {end}: renew it and restart this node")),
-        Some(..SOON) => Some(format!("expires soon, at {end}: renew it and restart this node")),
+        None => Some(format!("has expired at {end}: renew it")),
+        Some(..SOON) => Some(format!("expires soon, at {end}: renew it")),
         Some(_) => None,
     }
 }
@@ -91,5 +212,18 @@ mod tests {
         assert_eq!(on(59), None);
         assert!(on(61).unwrap().starts_with("expires soon, at 1970-04-01"));
         assert!(on(91).unwrap().starts_with("has expired"));
+    }
+
+    #[test]
+    fn reminders_come_daily_then_at_the_end_then_hourly() {
+        let end = 2 * DAY + 60;
+        let own = Some(Term { setting: "tls_cert", file: PathBuf::new(), valid: 0..=end });
+        let mut dates = Dates { own, authorities: None, list: None, objection: None, reminded: None };
+        let is_said = |now: &u64| {
+            dates.remind(*now);
+            dates.reminded == Some(*now)
+        };
+        let said: Vec<u64> = (0..end + HOUR + 60).filter(is_said).collect();
+        assert_eq!(said, [0, DAY, 2 * DAY, end + 1, end + 1 + HOUR]);
     }
 }

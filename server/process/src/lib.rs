@@ -5,6 +5,8 @@ mod certificates;
 mod export;
 mod home;
 mod join;
+mod modes;
+mod reload;
 mod restore;
 mod runtime;
 mod signals;

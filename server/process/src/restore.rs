@@ -29,6 +29,8 @@ pub struct Restored {
     pub advanced: Vec<(String, i64, i64)>,
     /// The other counters.
     pub set_back: Vec<String>,
+    /// Says so if the directory stays open to other users.
+    pub warning: Option<String>,
 }
 
 /// Make the directory of the node that `config` describes out of a snapshot.
@@ -75,7 +77,8 @@ async fn make(
     };
     let founding = Founding { epoch: epoch.map(Epoch), ..founding };
     let made = refound(source, data, founding, || Box::new(Recipes), amend).await;
-    Ok(Restored { cluster: made.map_err(|error| error.to_string())?, advanced, set_back })
+    let cluster = made.map_err(|error| error.to_string())?;
+    Ok(Restored { cluster, advanced, set_back, warning: crate::modes::close(data) })
 }
 
 fn add(store: &mut Store, given: &str, delta: i64) -> Result<(String, i64, i64), String> {

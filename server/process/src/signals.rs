@@ -1,4 +1,4 @@
-//! The signals of a node: which of them stop it, and which one hurries that.
+//! The signals of a node: which of them stop it, which one hurries that, and which has it read its files.
 
 use std::io::IsTerminal;
 
@@ -9,7 +9,7 @@ pub struct Signals {
     interrupt: Heard,
     terminate: Heard,
     hangup: Heard,
-    /// There SIGHUP means that the window was closed. Elsewhere `logrotate` and `systemctl reload` send it by habit.
+    /// There SIGHUP means that the window was closed. Elsewhere `logrotate` and `systemctl reload` send it.
     logs_to_terminal: bool,
 }
 
@@ -23,8 +23,8 @@ impl Signals {
         }
     }
 
-    /// Until the node is asked to stop.
-    pub async fn stop(&mut self) {
+    /// Until the node is asked to stop. `reopen` is called at each SIGHUP that does not ask for that.
+    pub async fn stop(&mut self, reopen: impl Fn()) {
         loop {
             tokio::select! {
                 // A Ctrl-C that comes together with a wrapper's SIGTERM is no second one.
@@ -36,7 +36,10 @@ impl Signals {
             if self.logs_to_terminal {
                 return;
             }
-            tracing::info!("SIGHUP changes nothing: settings and certificates are read at the start");
+            tracing::info!(
+                "SIGHUP: certificates, keys and secrets are read anew; settings only at the start"
+            );
+            reopen();
         }
     }
 

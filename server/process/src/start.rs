@@ -6,13 +6,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_app::App;
+use coracle_app::{App, openings};
 use coracle_host::addresses::{self, Told};
 use coracle_host::audit;
 use coracle_host::config::{self, Config};
 use coracle_host::{descriptors, memory, telemetry};
 use coracle_http::{Edge, Hosts, Listening, Probes, Visit};
-use coracle_raft::network::tls::{Acceptor, ClientAuth, EdgeTls, PeerTls};
+use coracle_raft::network::tls::Acceptor;
 use coracle_raft::node::{Node, Options, Start, StartError, Wishes};
 use coracle_raft::types::Member;
 use coracle_recipes::Recipes;
@@ -20,8 +20,10 @@ use coracle_store::Millis;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout_at};
 
+use crate::certificates::Port;
 use crate::export::{Collector, Export};
 use crate::home::Home;
+use crate::reload::{Reload, Source};
 use crate::signals::Signals;
 use crate::systemd::Systemd;
 
@@ -76,14 +78,14 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> R
     let server = tokio::select! {
         biased;
         () = &mut shutdown => return Ok(()),
-        () = signals.stop() => return Ok(()),
+        () = signals.stop(|| {}) => return Ok(()),
         never = systemd.starting() => match never {},
         server = Server::start(config) => server.inspect_err(|error| systemd.ended(error))?,
     };
     let node = server.node.clone();
     tokio::select! {
         () = shutdown => {}
-        () = signals.stop() => {}
+        () = signals.stop(|| server.reopen()) => {}
         never = systemd.running(&node) => match never {},
         reason = node.stopped() => {
             systemd.ended(&reason);
@@ -116,6 +118,7 @@ pub struct Server {
     address: SocketAddr,
     listening: Listening,
     export: Option<Export>,
+    reload: Reload,
     /// Open until the node is closed.
     _probes: Option<Probes>,
 }
@@ -128,7 +131,8 @@ impl Server {
     /// See [`RunError`]; nothing is left running.
     pub async fn start(mut config: Config) -> Result<Self, RunError> {
         config.check()?;
-        let acceptor = acceptor(&config)?;
+        let (clients, peers) = (Source::read(Port::Clients, &config)?, Source::read(Port::Peers, &config)?);
+        let acceptor = Acceptor::new(clients.keyring.clone());
         let probes = probes(&config).await?;
         let collector = Collector::of(&config)?;
         let audit = config.audit_log.clone();
@@ -149,8 +153,12 @@ impl Server {
         let (peer, is_advertised) = (home.place(&config, peer), config.advertise_peer.is_some());
         let start = home.start(&mut config, &peer, &client).await?;
         let member = Member::new(config.name.clone(), peer, client.clone());
-        let options = Options { is_advertised, ..options(&config, member, start) };
+        let options =
+            Options { is_advertised, keyring: peers.keyring.clone(), ..options(&config, member, start) };
         let node = Node::start(options, || Box::new(Recipes)).await?;
+        if let Some(warning) = crate::modes::close(&config.data) {
+            tracing::warn!("{warning}");
+        }
         home.say_if_founded(&config);
         check_quota(&config, &node);
         let own = node.members().into_iter().find(|it| it.id == node.id()).map(|it| it.member.peer);
@@ -163,8 +171,11 @@ impl Server {
         say_how_to_grow(&config, &node, &client);
         config.max_unsent.get_or_insert_with(|| memory::unsent(memory::available()));
         let edge = Edge::new(App::new(node.clone(), config), hosts, etcd);
-        crate::certificates::watch(&edge);
         audit.into_iter().for_each(|file| edge.gate.audit.write_to(file));
+        let reload = Reload::start(&edge, [clients, peers]);
+        for door in openings::open(&edge) {
+            tracing::warn!(door = door.name, "OPEN: {door}");
+        }
         tokio::spawn(edge.app.clone().find_itself());
         crate::backup::start(&edge.app);
         let listening = coracle_http::listen(listeners, acceptor, edge.clone());
@@ -172,7 +183,12 @@ impl Server {
             probes.show(edge.clone());
         }
         let export = collector.map(|collector| collector.export(&edge));
-        Ok(Self { node, edge, address, listening, export, _probes: probes })
+        Ok(Self { node, edge, address, listening, export, reload, _probes: probes })
+    }
+
+    /// What SIGHUP does: files that others replace are read or opened anew.
+    fn reopen(&self) {
+        self.reload.now();
     }
 
     /// Where clients connect; the real port if port 0 was asked for.
@@ -275,34 +291,8 @@ fn etcd(request: &coracle_etcd::Request) -> Option<Visit> {
     })
 }
 
-fn acceptor(config: &Config) -> Result<Acceptor, RunError> {
-    let (Some(certificate), Some(key)) = (&config.tls_cert, &config.tls_key) else {
-        return Ok(Acceptor::plain());
-    };
-    let tls = EdgeTls {
-        certificate: certificate.clone(),
-        key: key.clone(),
-        client_ca: config.tls_client_ca.clone(),
-        client_auth: match config.tls_client_auth {
-            config::ClientAuth::None => ClientAuth::None,
-            config::ClientAuth::Optional => ClientAuth::Optional,
-            config::ClientAuth::Required => ClientAuth::Required,
-        },
-    };
-    Ok(Acceptor::tls(tls.server()?))
-}
-
-fn peer_tls(config: &Config) -> Option<PeerTls> {
-    Some(PeerTls {
-        certificate: config.peer_tls_cert.clone()?,
-        key: config.peer_tls_key.clone()?,
-        ca: config.peer_tls_ca.clone()?,
-    })
-}
-
 fn options(config: &Config, member: Member, start: Start) -> Options {
     let mut options = Options::new(config.data.clone(), member, config.peer_listen, start);
-    options.peer_tls = peer_tls(config);
     options.founding_quota = memory::quota(memory::available());
     options.wishes = Wishes {
         quota_bytes: config.is_given("quota").then_some(config.quota.0),

@@ -58,12 +58,13 @@ fn alerts() -> Vec<&'static str> {
 async fn in_use(count: usize) -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::prepare(count);
     let ca = Authority::new(&cluster.folder().join("ca"), "ours");
-    let mut addresses = Vec::new();
+    let (list, mut addresses) = (ca.revoke(&[]), Vec::new());
     for node in &mut cluster.nodes {
         let identity = ca.issue(&node.name);
         for (flag, file) in [("cert", identity.certificate), ("key", identity.key), ("ca", ca.file())] {
             node.add(&[format!("--peer-tls-{flag}={}", file.display())]);
         }
+        node.add(&[format!("--peer-tls-crl={}", list.display())]);
         node.add(&["--checkpoint-interval", "1s"]);
         node.add(&[format!("--snapshot-dir={}-backups", node.data().display())]);
         addresses.push(open_port(node));

@@ -58,7 +58,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("clients/rust", &["coracle-api", "coracle-tls"]),
-    ("clients/cli", &["coracle-api", "coracle-client", "coracle-etcd-file", "coracle-server"]),
+    ("clients/cli", &["coracle-api", "coracle-client", "coracle-etcd-file", "coracle-server", "coracle-tls"]),
     ("examples", &["coracle-client"]),
     // The load generator is no client of ours: it costs the same on both sides of a comparison.
     ("bench", &[]),

@@ -2,7 +2,7 @@
 //!
 //! Two implementations: [`Native`] (the operating system) and [`sim::SimDisk`] (a disk in memory that forgets
 //! what was not synced, tears writes, runs full and fails on demand). Every call blocks: keep them off the
-//! asynchronous runtime.
+//! asynchronous runtime. What is created is for its owner alone.
 
 mod native;
 pub mod sim;
@@ -34,16 +34,6 @@ pub enum Open {
     Either,
     /// It is created, or emptied.
     Empty,
-    /// It is created for its owner alone, or emptied.
-    Private,
-}
-
-/// Who may look into a new directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dir {
-    Plain,
-    /// For its owner alone.
-    Private,
 }
 
 /// Bytes of a disk.
@@ -57,12 +47,12 @@ pub struct Space {
 #[expect(clippy::missing_errors_doc, reason = "each call fails as the system call of its name does")]
 pub trait Files: Debug + Send + Sync + 'static {
     /// Create a directory and its parents, durably; no error if it is there already.
-    fn create_dir_as(&self, dir: &Path, how: Dir) -> io::Result<()>;
+    fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Names in a directory, sorted. `NotFound` if there is no such directory.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Open or create a file.
     fn open_as(&self, path: &Path, how: Open) -> io::Result<Box<dyn File>>;
-    /// Make a second file with the same contents and permissions, not synced.
+    /// Make a second file with the same contents, not synced.
     fn copy_file(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Give a file another name, replacing whatever had it.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
@@ -80,10 +70,6 @@ pub trait Files: Debug + Send + Sync + 'static {
     /// The disk that a directory is on. Some file systems do not say.
     fn space(&self, dir: &Path) -> Option<Space>;
 
-    /// Create a plain directory.
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.create_dir_as(dir, Dir::Plain)
-    }
     /// Open an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.open_as(path, Open::Write)

@@ -8,22 +8,20 @@ use std::path::Path;
 
 use rustix::fs::FlockOperation;
 
-use super::{Dir, File, Files, Open, Space};
+use super::{File, Files, Open, Space};
 
 /// Vectored writes are handed over in groups of at most this many parts (the limit of Linux is 1024).
 const PARTS: usize = 1024;
+const PRIVATE: u32 = 0o600;
 
 /// Real files.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Native;
 
 impl Files for Native {
-    fn create_dir_as(&self, dir: &Path, how: Dir) -> io::Result<()> {
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
         let to_sync: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(if how == Dir::Private { 0o700 } else { 0o777 })
-            .create(dir)?;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         for parent in to_sync.iter().filter_map(|dir| dir.parent()) {
             let here = parent.as_os_str().is_empty();
             match self.sync_dir(if here { Path::new(".") } else { parent }) {
@@ -46,20 +44,20 @@ impl Files for Native {
 
     fn open_as(&self, path: &Path, how: Open) -> io::Result<Box<dyn File>> {
         let mut options = fs::File::options();
-        options.read(true).write(true);
+        options.read(true).write(true).mode(PRIVATE);
         let options = match how {
             Open::Read => options.write(false),
             Open::Write => &options,
             Open::New => options.create_new(true),
             Open::Either => options.create(true),
             Open::Empty => options.create(true).truncate(true),
-            Open::Private => options.create(true).truncate(true).mode(0o600),
         };
         Ok(Box::new(NativeFile(options.open(path)?)))
     }
 
     fn copy_file(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::copy(from, to).map(drop)
+        let mut copy = fs::File::options().write(true).create(true).truncate(true).mode(PRIVATE).open(to)?;
+        io::copy(&mut fs::File::open(from)?, &mut copy).map(drop)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -79,7 +77,13 @@ impl Files for Native {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>> {
-        let file = fs::File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = fs::File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(PRIVATE)
+            .open(path)?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
     }

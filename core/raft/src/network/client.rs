@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use super::counters::{Counters, Traffic};
 use super::dial::{Dial, DialError};
 use super::hello::{Class, Hello};
+use super::keyring::Keyring;
 use super::link::Link;
 use super::link_state::Done;
 use super::reject::Reject;
 use super::service::Local;
-use super::tls::{Connector, PeerTls, TlsError};
 use super::whereabouts::Whereabouts;
 use super::wire::{FrameReader, Kind};
 use crate::types::{Member, NodeId};
@@ -78,16 +78,14 @@ struct Peer {
 
 impl Peers {
     /// Nothing is dialled before it is needed; must be called inside a tokio runtime, where all tasks will run.
-    ///
-    /// # Errors
-    /// If the certificate files cannot be used.
-    pub fn new(local: Arc<dyn Local>, tls: Option<&PeerTls>) -> Result<Self, TlsError> {
-        let connector = tls.map_or(Ok(Connector::plain()), |tls| tls.client().map(Connector::tls))?;
-        Ok(Self(Arc::new(Inner {
+    /// The keyring is that of the [`Server`](super::Server), too.
+    #[must_use]
+    pub fn new(local: Arc<dyn Local>, keyring: Keyring) -> Self {
+        Self(Arc::new(Inner {
             runtime: Handle::current(),
-            dial: Arc::new(Dial { local, connector }),
+            dial: Arc::new(Dial { local, keyring }),
             known: RwLock::new(Known { members: BTreeMap::new(), closed: false }),
-        })))
+        }))
     }
 
     /// Where a member is by the membership; call for every member at start and on every membership change. An existing

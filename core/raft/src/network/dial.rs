@@ -13,10 +13,11 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
 use super::address::Address;
+use super::handshake::{Connector, Declined};
 use super::hello::{Class, Hello, Opening};
+use super::keyring::Keyring;
 use super::reject::Reject;
 use super::service::Local;
-use super::tls::Connector;
 use super::twin;
 use super::welcome::again;
 use super::whereabouts::Whereabouts;
@@ -57,7 +58,7 @@ pub struct Reached {
 /// How this node dials.
 pub struct Dial {
     pub local: Arc<dyn Local>,
-    pub connector: Connector,
+    pub keyring: Keyring,
 }
 
 impl Dial {
@@ -103,13 +104,41 @@ impl Dial {
         first(ways).await
     }
 
+    /// By the first of this node's ways that the other knows. Without TLS only where that is allowed, and the other has none.
     pub async fn connect(
         &self,
         place: &Address,
         address: SocketAddr,
     ) -> Result<FrameReader<Connection>, DialError> {
+        let credentials = self.keyring.now();
+        let mut failure = None;
+        for connector in &credentials.connectors {
+            let error = match self.connect_by(connector, place, address).await {
+                Err(DialError::Io(error)) => error,
+                ended => return ended,
+            };
+            match connector.declined(&error) {
+                Some(Declined::ThisWay(words)) => failure = Some(io::Error::other(words)),
+                Some(Declined::Tls) if credentials.allows_plain => break,
+                _ => return Err(error.into()),
+            }
+        }
+        match failure {
+            Some(error) => Err(error.into()),
+            None if credentials.allows_plain => self.connect_by(&Connector::Plain, place, address).await,
+            None => Err(io::Error::other("this node has no way to dial").into()),
+        }
+    }
+
+    async fn connect_by(
+        &self,
+        connector: &Connector,
+        place: &Address,
+        address: SocketAddr,
+    ) -> Result<FrameReader<Connection>, DialError> {
         let socket = within_step(async { Ok(Socket::connect(address).await?) }).await?;
-        let secured = socket.secure(|tcp| self.connector.connect(&place.address, tcp));
+        let secured = socket
+            .secure(|tcp| async { Ok(self.keyring.watch(connector.connect(&place.address, tcp).await?)) });
         let stream = within_step(async { Ok(secured.await?) }).await?;
         Ok(FrameReader::new(stream))
     }

@@ -19,6 +19,7 @@ mod counters;
 mod dial;
 mod handshake;
 mod hello;
+mod keyring;
 mod link;
 mod link_state;
 mod messages;

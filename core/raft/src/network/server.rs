@@ -25,7 +25,7 @@ use super::reject::Reject;
 use super::seldom::Seldom;
 use super::service::{BoxFuture, Local, RaftService, Service, Unavailable};
 use super::snapshot;
-use super::tls::{Acceptor, PeerTls, TlsError};
+use super::tls::Acceptor;
 use super::welcome::Welcome;
 use super::wire::{Frame, Kind, Reader};
 use crate::world::{self, Listener, Socket};
@@ -75,19 +75,15 @@ struct Shared<S> {
 impl Server {
     /// Accept on `listener` who may be one of `peers`. Must be called inside a tokio runtime.
     ///
-    /// # Errors
-    /// If the certificate files cannot be used.
-    ///
     /// # Panics
     /// If the listener has no local address.
     pub fn start<S: Service>(
         listener: impl Into<Listener>,
-        tls: Option<&PeerTls>,
         limits: Limits,
         peers: Peers,
         service: Arc<S>,
-    ) -> Result<Self, TlsError> {
-        let acceptor = tls.map_or(Ok(Acceptor::plain()), |tls| tls.server().map(Acceptor::tls))?.for_peers();
+    ) -> Self {
+        let acceptor = Acceptor::new(peers.dial().keyring.clone()).for_peers();
         let listener = listener.into();
         let address = listener.address().expect("a listener is bound");
         let counters = Arc::<Counters>::default();
@@ -101,7 +97,7 @@ impl Server {
             counters: counters.clone(),
         });
         world::spawn(accept(listener, shared, close));
-        Ok(Self { address, counters, closed })
+        Self { address, counters, closed }
     }
 
     #[must_use]

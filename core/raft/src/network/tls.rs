@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use coracle_tls::TlsError;
-use coracle_tls::{Identity, Role, Trust, provider};
+use coracle_tls::{Identity, Refusal, Role, Secret, Trust, provider};
 use rustls::server::NoServerSessionStorage;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+use rustls::{ServerConfig, SupportedProtocolVersion};
 
 pub use super::handshake::{Acceptor, Connector};
+pub use super::keyring::{Credentials, Keyring, Revocation};
 
 /// Certificates between peers: each verifies the other against the CA, in both directions, and the dialling one
 /// also that the certificate names the host it dialled. TLS 1.3 only.
@@ -21,6 +22,8 @@ pub struct PeerTls {
     pub key: PathBuf,
     /// PEM roots. Whoever holds a certificate of theirs is a peer: never share them with clients.
     pub ca: PathBuf,
+    /// Their revocation lists.
+    pub crl: Option<PathBuf>,
 }
 
 /// Whether clients have to show a certificate.
@@ -42,22 +45,24 @@ pub struct EdgeTls {
     pub key: PathBuf,
     /// PEM roots that client certificates are verified against; needed unless `client_auth` is none.
     pub client_ca: Option<PathBuf>,
+    /// Their revocation lists.
+    pub client_crl: Option<PathBuf>,
     pub client_auth: ClientAuth,
 }
 
-/// `clients`: the authority of their certificates, and whether they need one.
+/// `clients`: who of them is believed, and whether they need one.
 fn server(
     own: &Identity,
-    clients: Option<(&Path, bool)>,
+    clients: Option<(&Trust, bool)>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ServerConfig, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(versions)?;
-    let Some((ca, is_required)) = clients else {
+    let Some((trust, is_required)) = clients else {
         return Ok(builder.with_no_client_auth().with_cert_resolver(own.shown()));
     };
-    let verifier = Trust::read([ca], Role::Client)?.clients(is_required)?;
+    let verifier = trust.clients(is_required)?;
     let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(own.shown());
-    // Who resumes a session shows no certificate, so one that has expired would live on.
+    // Who resumes a session shows no certificate, so one that has expired or is revoked would live on.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
@@ -68,42 +73,69 @@ impl EdgeTls {
     ///
     /// # Errors
     /// If a file is missing, empty or does not fit the others.
-    pub fn server(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        let ca = || {
-            let missing = || TlsError("client certificates cannot be verified without a client CA".into());
-            self.client_ca.as_deref().ok_or_else(missing)
-        };
-        let clients = match self.client_auth {
-            ClientAuth::None => None,
-            ClientAuth::Optional => Some((ca()?, false)),
-            ClientAuth::Required => Some((ca()?, true)),
+    pub fn read(&self) -> Result<Credentials, TlsError> {
+        let trust = match (self.client_auth, &self.client_ca) {
+            (ClientAuth::None, _) => None,
+            (_, Some(ca)) => Some(Trust::read([ca], Role::Client)?.except(self.client_crl.as_deref())?),
+            (_, None) => {
+                return Err(TlsError("client certificates cannot be verified without a client CA".into()));
+            }
         };
         let own = Identity::read(&self.certificate, &self.key, Role::Server)?;
+        let clients = trust.as_ref().map(|trust| (trust, self.client_auth == ClientAuth::Required));
         let mut config = server(&own, clients, &[&TLS13, &TLS12])?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Arc::new(config))
+        Ok(Credentials {
+            servers: vec![Arc::new(config)],
+            connectors: Vec::new(),
+            allows_plain: false,
+            revoked: trust.map(|trust| trust.revoked()).unwrap_or_default(),
+        })
     }
 }
 
 impl PeerTls {
-    /// Requires a certificate of the CA from whoever connects.
-    ///
-    /// # Errors
-    /// If a file is missing, empty or does not fit the others.
-    pub fn server(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        let own = Identity::read(&self.certificate, &self.key, Role::Server)?;
-        let mut config = server(&own, Some((&self.ca, true)), &[&TLS13])?;
-        // Peers ask for no protocol. Who asks for HTTP learns by this that the port is wrong, not the certificate.
-        config.alpn_protocols = vec![b"coracle-peer".to_vec()];
-        Ok(Arc::new(config))
+    fn own(&self, role: Role) -> Result<Identity, TlsError> {
+        Identity::read(&self.certificate, &self.key, role)
     }
 
-    /// Shows the certificate, and verifies the server's against the CA and the host dialled.
+    fn trust(&self, role: Role) -> Result<Trust, TlsError> {
+        Trust::read([&self.ca], role)?.except(self.crl.as_deref())
+    }
+
+    /// What a peer with the same authorities and lists has against this node's certificate.
+    #[must_use]
+    pub fn objection(&self) -> Option<Refusal> {
+        self.trust(Role::Client).ok()?.objection(&self.own(Role::Client).ok()?)
+    }
+}
+
+impl Credentials {
+    /// A peer is who proves itself in one of these ways. With neither, or with `allows_plain`, anybody is.
     ///
     /// # Errors
     /// If a file is missing, empty or does not fit the others.
-    pub fn client(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        let own = Identity::read(&self.certificate, &self.key, Role::Client)?;
-        Trust::read([&self.ca], Role::Server)?.client(Some(&own), &[&TLS13]).map(Arc::new)
+    pub fn of_peers(
+        tls: Option<&PeerTls>,
+        secrets: Option<&Path>,
+        allows_plain: bool,
+    ) -> Result<Self, TlsError> {
+        let mut all = Self::default();
+        if let Some(tls) = tls {
+            let (own, trust) = (tls.own(Role::Server)?, tls.trust(Role::Client)?);
+            let mut config = server(&own, Some((&trust, true)), &[&TLS13])?;
+            // Peers ask for no protocol. Who asks for HTTP learns by this that the port is wrong, not the certificate.
+            config.alpn_protocols = vec![b"coracle-peer".to_vec()];
+            all.servers.push(Arc::new(config));
+            all.revoked = trust.revoked();
+            let client = tls.trust(Role::Server)?.client(Some(&tls.own(Role::Client)?), &[&TLS13])?;
+            all.connectors.push(Connector::tls(Arc::new(client)));
+        }
+        for secret in secrets.map(Secret::read).transpose()?.unwrap_or_default() {
+            all.servers.push(Arc::new(secret.server()?));
+            all.connectors.push(Connector::Secret(Arc::new(secret.client()?).into()));
+        }
+        all.allows_plain = allows_plain || all.servers.is_empty();
+        Ok(all)
     }
 }

@@ -38,7 +38,9 @@ impl Welcome {
         socket: Socket,
         address: SocketAddr,
     ) -> io::Result<Option<(FrameReader<Connection>, Hello)>> {
-        let stream = socket.secure(|tcp| self.acceptor.accept(tcp)).await?;
+        let keyring = &self.peers.dial().keyring;
+        let stream =
+            socket.secure(|tcp| async { Ok(keyring.watch(self.acceptor.accept(tcp).await?)) }).await?;
         let mut reader = FrameReader::new(stream);
         let Some(frame) = reader.next().await? else { return Ok(None) };
         let (judged, from) = match Opening::read(&frame)? {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use coracle_raft::checkpoint::{Checkpoint, Options, Storage};
 use coracle_raft::files::sim::{Loss, Operation, SimDisk};
-use coracle_raft::files::{Dir, File, Files, Native, Open, Space};
+use coracle_raft::files::{File, Files, Native, Open, Space};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -30,7 +30,7 @@ fn step(files: &dyn Files, root: &Path, seed: u64) -> std::io::Result<()> {
     match random.random_range(0..20) {
         0 => files.remove(&path),
         1 => files.rename(&other, &root.join("a")),
-        2 => files.create_dir_as(&root.join("d"), Dir::Plain),
+        2 => files.create_dir(&root.join("d")),
         3 => files.remove_dir(&root.join("d")),
         4..6 => files.open_as(&path, how)?.allocate(at),
         6..9 => files.open_as(&path, how)?.into_database()?.set_len(at),

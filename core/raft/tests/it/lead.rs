@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use coracle_raft::network::tls::Keyring;
 use coracle_raft::network::{
     BoxFuture, Limits, Peers, RaftService, ReplySender, Server, Service, Unavailable,
 };
@@ -142,8 +143,7 @@ async fn pair() -> Pair {
     let myself = Myself::of_cluster(2, node.status().cluster);
     myself.last_log.store(u64::MAX, Ordering::SeqCst);
     let server =
-        Server::start(theirs, None, Limits::default(), Peers::new(myself, None).unwrap(), Arc::new(follower))
-            .unwrap();
+        Server::start(theirs, Limits::default(), Peers::new(myself, Keyring::default()), Arc::new(follower));
     node.propose(&put("a", "1"), soon()).await.unwrap();
     node.read_barrier(soon()).await.expect("an older build is asked in its own words");
     Pair { node, mood, ignored, _kept: (server, data) }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use coracle_raft::network::tls::Keyring;
 use coracle_raft::network::{
     BoxFuture, Limits, Peers, RaftService, ReplySender, Server, Service, Unavailable,
 };
@@ -130,8 +131,8 @@ async fn the_log_is_kept_for_whoever_is_sent_a_snapshot() {
     let ((sender, mut came), (waker, awake)) = (mpsc::unbounded_channel(), watch::channel(false));
     let learner = Learner { has: Arc::default(), came: sender, awake };
     let myself = Myself::of_cluster(id, node.status().cluster);
-    let myself = Peers::new(myself, None).unwrap();
-    let _server = Server::start(theirs, None, Limits::default(), myself, Arc::new(learner)).unwrap();
+    let myself = Peers::new(myself, Keyring::default());
+    let _server = Server::start(theirs, Limits::default(), myself, Arc::new(learner));
     assert_eq!(came.recv().await, Some(Came::Snapshot));
     write(&node, 5).await;
     waker.send_replace(true);

@@ -109,13 +109,13 @@ mod tests {
 
     #[test]
     fn values_of_headers_are_never_shown() {
-        let config = load("otlp_headers", "authorization=Basic%20secret==, x-team = a%2Cb").unwrap();
+        let config = load("otlp_headers", "authorization=Basic%20hidden==, x-team = a%2Cb").unwrap();
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        assert_eq!(config.otlp_headers.0.0, [pair("authorization", "Basic secret=="), pair("x-team", "a,b")]);
-        assert!(!format!("{config:?} {:?}", config.values()).contains("secret"));
-        for wrong in ["secret", "authorization: Basic secret==", "a=secret%0A", "=secret", "a=secret%FF"] {
+        assert_eq!(config.otlp_headers.0.0, [pair("authorization", "Basic hidden=="), pair("x-team", "a,b")]);
+        assert!(!format!("{config:?} {:?}", config.values()).contains("hidden"));
+        for wrong in ["hidden", "authorization: Basic hidden==", "a=hidden%0A", "=hidden", "a=hidden%FF"] {
             let said = load("otlp_headers", wrong).unwrap_err();
-            assert!(said.contains("otlp_headers") && !said.contains("secret"), "{said}");
+            assert!(said.contains("otlp_headers") && !said.contains("hidden"), "{said}");
         }
     }
 }

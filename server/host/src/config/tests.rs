@@ -88,6 +88,8 @@ fn bad_configurations_are_refused_with_the_setting_named() {
         (&[("tls_cert", "a.pem")], None, "tls_cert and tls_key go together"),
         (&[("tls_client_auth", "required")], None, "tls_client_auth needs"),
         (&[("peer_tls_ca", "a.pem")], None, "go together"),
+        (&[("peer_tls_crl", "a.crl")], None, "peer_tls_crl needs"),
+        (&[("tls_client_crl", "a.crl")], None, "tls_client_crl needs"),
         (&[("initial_cluster", "n1=a:1"), ("join", "http://x")], None, "exclude each other"),
         (&[("initial_cluster", "n2=a:1,n3=b:1")], None, "does not list this node name=n1"),
         (&[("initial_cluster", "n1=a:1,n1=b:1")], None, "listed twice"),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use coracle_app::access::Visitor;
 use coracle_raft::network::stream::Stream;
 use coracle_raft::network::tls::Acceptor;
+use futures::future::OptionFuture;
 use http::header;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -193,10 +194,15 @@ impl Connection {
         let visitor = Arc::new(Visitor::new(from, &names, common.as_deref(), self.edge.config.tls_client_cn));
         let reached = stream.tcp().local_addr().ok().map(|address| address.ip().to_canonical());
         let secure = self.acceptor.is_tls();
+        let revoked = OptionFuture::from(self.acceptor.revocation(&stream));
         let link = Link::new(stream, multiplexed);
         let peer =
             Arc::new(Peer { visitor, secure, reached, host: OnceLock::new(), link: Arc::downgrade(&link) });
-        let order = self.serve(&link, peer, multiplexed).await;
+        let order = tokio::select! {
+            biased;
+            Some(()) = revoked => Order::Close,
+            order = self.serve(&link, peer, multiplexed) => order,
+        };
         if order != Order::Close
             && !multiplexed
             && let Some(link) = Arc::into_inner(link)

@@ -48,6 +48,9 @@ impl Hash for Route {
     }
 }
 
+/// Told apart by one label.
+type Gauges = Family<[(&'static str, &'static str); 1], Gauge>;
+
 /// What this node's edge counts.
 pub struct Metrics {
     registry: Registry,
@@ -61,7 +64,10 @@ pub struct Metrics {
     pub connections: Counter,
     pub connections_refused: Counter,
     pub handshake_failures: Counter,
-    expiries: Family<[(&'static str, &'static str); 1], Gauge>,
+    expiries: Gauges,
+    revocations: Gauges,
+    credentials_read: Gauges,
+    credentials_refused: Gauges,
 }
 
 impl Default for Metrics {
@@ -91,9 +97,18 @@ impl Default for Metrics {
         let connections = counter("connections", "Client connections accepted");
         let connections_refused = counter("connections_refused", "Client connections beyond the bound");
         let handshake_failures = counter("tls_handshake_failures", "TLS handshakes with clients that failed");
-        let expiries = Family::default();
-        let help = "When the certificate of a setting expires";
-        registry.register_with_unit("certificate_expiry_timestamp", help, Unit::Seconds, expiries.clone());
+        let mut dates = |name: &str, help: &str| {
+            let dates = Gauges::default();
+            registry.register_with_unit(name, help, Unit::Seconds, dates.clone());
+            dates
+        };
+        let expiries = dates("certificate_expiry_timestamp", "When the certificate of a setting expires");
+        let revocations = dates("crl_next_update_timestamp", "When a revocation list is to be replaced");
+        let credentials_read =
+            dates("credentials_read_timestamp", "When the credentials in use at a port were read");
+        let credentials_refused = Gauges::default();
+        let help = "Whether the files of a port cannot be used, so that older ones stay in use";
+        registry.register("credentials_refused", help, credentials_refused.clone());
         Self {
             registry,
             census: Census::default(),
@@ -107,6 +122,9 @@ impl Default for Metrics {
             connections_refused,
             handshake_failures,
             expiries,
+            revocations,
+            credentials_read,
+            credentials_refused,
         }
     }
 }
@@ -129,6 +147,19 @@ impl Metrics {
         self.expiries.get_or_create(&[("setting", setting)]).set(unix_seconds.cast_signed());
     }
 
+    pub fn revocations_are_due(&self, setting: &'static str, unix_seconds: u64) {
+        self.revocations.get_or_create(&[("setting", setting)]).set(unix_seconds.cast_signed());
+    }
+
+    pub fn credentials_read(&self, port: &'static str, unix_seconds: u64) {
+        self.credentials_read.get_or_create(&[("port", port)]).set(unix_seconds.cast_signed());
+        self.credentials_refused.get_or_create(&[("port", port)]).set(0);
+    }
+
+    pub fn credentials_refused(&self, port: &'static str) {
+        self.credentials_refused.get_or_create(&[("port", port)]).set(1);
+    }
+
     pub fn frames_sent(&self, writes: u64) {
         self.frames.inc_by(writes);
     }
@@ -148,6 +179,7 @@ impl Metrics {
         contents::census(&mut page, locks.as_ref(), queues.as_ref());
         process::machine(&mut page, &status, &figures, disk);
         process::load(&mut page, edge);
+        process::doors(&mut page, edge);
         process::backups(&mut page, edge);
         // Ends with the `# EOF` of the exposition format.
         if let Err(error) = encode(&mut page.0, &self.registry) {

@@ -96,8 +96,10 @@ async fn answer(request: Request, edge: Option<Edge>) -> Answer {
         ("/livez", Some(edge)) => operations::alive(&edge, &mut query),
         ("/readyz", Some(edge)) => operations::ready(&edge, &mut query, edge.deadline()).await,
         ("/metrics", Some(edge)) => operations::scraped(&edge, &query, &head.headers).await,
-        ("/livez", None) => operations::report(&mut query, vec![("stopped", None)]),
-        ("/readyz", None) => operations::report(&mut query, vec![("started", Some(STARTING.to_owned()))]),
+        ("/livez", None) => operations::report(&mut query, vec![("stopped", None)], &[]),
+        ("/readyz", None) => {
+            operations::report(&mut query, vec![("started", Some(STARTING.to_owned()))], &[])
+        }
         ("/metrics", None) => Ok(plain(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{STARTING}\n"))),
         _ => {
             let text = "this port has /livez, /readyz and /metrics; all else is on that of --listen\n";

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use coracle_app::member;
+use coracle_app::{member, openings};
 use coracle_raft::node::MemberStatus;
 
 use super::html::escaped;
@@ -35,10 +35,11 @@ pub async fn show(call: Call) -> Answer {
     let (name, revision) = (printable(&call.edge.config.name), call.edge.revision().0);
     let state = format!("This is node {name}, at revision {revision}. {leader}");
     let rows: Vec<Row> = members.iter().map(row).collect();
+    let open: Vec<String> = openings::open(&call.edge).map(|door| door.to_string()).collect();
     Ok(if super::is_browser(&call) {
-        super::served(&call, &super::framed("Coracle", &html(&state, &rows)))
+        super::served(&call, &super::framed("Coracle", &html(&state, &open, &rows)))
     } else {
-        respond::plain(text(&state, &rows))
+        respond::plain(text(&state, &open, &rows))
     })
 }
 
@@ -57,8 +58,12 @@ fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
 
-fn text(state: &str, members: &[Row]) -> String {
-    let mut out = format!("{TITLE}\n{WHAT}\n{state}\n\nMembers:\n");
+fn text(state: &str, open: &[String], members: &[Row]) -> String {
+    let mut out = format!("{TITLE}\n{WHAT}\n{state}\n");
+    for door in open {
+        let _ = writeln!(out, "\nOPEN: {door}");
+    }
+    out.push_str("\nMembers:\n");
     for [name, role, url] in members {
         let _ = writeln!(out, "  {name:16} {role:14} {url}");
     }
@@ -69,8 +74,12 @@ fn text(state: &str, members: &[Row]) -> String {
     out
 }
 
-fn html(state: &str, members: &[Row]) -> String {
-    let mut out = format!("<h1>{TITLE}</h1><p>{WHAT}</p><p>{}</p><h2>Members</h2><table>", escaped(state));
+fn html(state: &str, open: &[String], members: &[Row]) -> String {
+    let mut out = format!("<h1>{TITLE}</h1><p>{WHAT}</p><p>{}</p>", escaped(state));
+    for door in open {
+        let _ = write!(out, "<p><strong>Open:</strong> {}</p>", escaped(door));
+    }
+    out.push_str("<h2>Members</h2><table>");
     // A member's URL is no link: whoever joins may call anything its URL.
     for [name, role, url] in members {
         let _ = write!(out, "<tr><td>{}<td>{role}<td>{}", escaped(name), escaped(url));

@@ -8,7 +8,7 @@ use std::sync::MutexGuard;
 use super::disk::{Disk, NameChange};
 use super::file::SimFile;
 use super::{Operation, SimDisk};
-use crate::files::{self, Dir, File, Files, Open, Space};
+use crate::files::{self, File, Files, Open, Space};
 
 impl SimDisk {
     /// The disk, unless it has crashed.
@@ -20,7 +20,7 @@ impl SimDisk {
 }
 
 impl Files for SimDisk {
-    fn create_dir_as(&self, dir: &Path, _: Dir) -> io::Result<()> {
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
         self.running()?.directories.extend(dir.ancestors().map(Path::to_owned));
         Ok(())
     }
@@ -40,7 +40,7 @@ impl Files for SimDisk {
         match (disk.find(path), how) {
             (_, Open::Read | Open::Write) | (Ok(_), Open::Either) => {}
             (Ok(_), Open::New) => return Err(io::ErrorKind::AlreadyExists.into()),
-            (Ok(file), Open::Empty | Open::Private) => disk.set_len(Operation::Create, file, 0)?,
+            (Ok(file), Open::Empty) => disk.set_len(Operation::Create, file, 0)?,
             (Err(_), _) => {
                 disk.find_dir(path.parent().unwrap_or(path))?;
                 let file = disk.add();

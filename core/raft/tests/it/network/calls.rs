@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use coracle_raft::network::tls::Keyring;
 use coracle_raft::network::{CallError, Peers};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -104,7 +105,7 @@ async fn large_requests_and_answers_pass() {
 #[tokio::test]
 async fn nobody_there_means_no_effect() {
     let closed = listen().await.local_addr().unwrap();
-    let peers = Peers::new(Myself::new(1), None).unwrap();
+    let peers = Peers::new(Myself::new(1), Keyring::default());
     assert_eq!(unreachable(peers.ask(2, soon(), |_| {}).await), "not a known member");
     peers.learn(2, &member(closed));
     assert!(unreachable(peers.ask(2, soon(), |_| {}).await).contains("refused"));
@@ -116,7 +117,7 @@ async fn nobody_there_means_no_effect() {
 async fn a_deadline_before_the_connection_means_no_effect() {
     // The backlog accepts; nobody says hello.
     let mute = listen().await;
-    let peers = Peers::new(Myself::new(1), None).unwrap();
+    let peers = Peers::new(Myself::new(1), Keyring::default());
     peers.learn(2, &member(mute.local_addr().unwrap()));
     let early = peers.ask(2, Instant::now() + Duration::from_millis(100), |out| out.extend(b"early"));
     let late = peers.ask(2, soon(), |out| out.extend(b"late"));

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use coracle_raft::network::tls::{ClientAuth, EdgeTls, PeerTls};
+use coracle_raft::network::tls::{ClientAuth, Credentials, EdgeTls, PeerTls};
 use coracle_tls::{Facts, Identity, Refusal, Role, Trust, certificates};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -25,7 +25,7 @@ fn self_signed(folder: &Authority, name: &str, change: fn(&mut CertificateParams
     change(&mut params);
     let (key, file) = (KeyPair::generate().unwrap(), folder.path(name));
     fs::write(&file, key.serialize_pem() + &params.self_signed(&key).unwrap().pem()).unwrap();
-    PeerTls { certificate: file.clone(), key: file.clone(), ca: file }
+    PeerTls { certificate: file.clone(), key: file.clone(), ca: file, crl: None }
 }
 
 fn text(file: &Path) -> String {
@@ -104,7 +104,7 @@ async fn one_that_is_no_authority_vouches_for_nobody_else() {
         let (key, file) = (new_key(), folder.path("admin"));
         let signed = named("admin", IsCa::NoCa).signed_by(&key, &listed).unwrap();
         fs::write(&file, key.serialize_pem() + &signed.pem()).unwrap();
-        let admin = PeerTls { certificate: file.clone(), key: file, ca: good.ca.clone() };
+        let admin = PeerTls { certificate: file.clone(), key: file, ..good.clone() };
         let judge = PeerTls { ca: folder.path("listed"), ..good.clone() };
         fs::write(&judge.ca, listed.pem()).unwrap();
         assert_eq!(attempt(Some(&judge), Some(&admin)).await.is_ok(), may_sign);
@@ -116,13 +116,16 @@ async fn one_that_is_no_authority_vouches_for_nobody_else() {
 async fn it_is_nothing_without_its_key() {
     let ca = Authority::new();
     let tls = self_signed(&ca, "good", |_| {});
-    let mut client = Arc::unwrap_or_clone(tls.client().unwrap());
+    let own = Identity::read(&tls.certificate, &tls.key, Role::Client).unwrap();
+    let trust = Trust::read([&tls.ca], Role::Server).unwrap();
+    let mut client = trust.client(Some(&own), &[&rustls::version::TLS13]).unwrap();
     client.alpn_protocols = vec![b"h2".to_vec()];
     let chain = certificates(&tls.certificate, Role::Client).unwrap();
     let server = EdgeTls {
         certificate: tls.certificate,
         key: tls.key,
         client_ca: Some(tls.ca),
+        client_crl: None,
         client_auth: ClientAuth::Required,
     };
     edge(&server, client.clone()).await.unwrap();
@@ -175,7 +178,7 @@ fn what_a_file_holds_instead_is_named() {
         (&tls.certificate, format!("# {certificate}"), "neither PEM nor DER"),
     ] {
         fs::write(file, content).unwrap();
-        let said = tls.server().unwrap_err().to_string();
+        let said = Credentials::of_peers(Some(&tls), None, false).err().unwrap().to_string();
         assert!(said.contains(why), "{said}");
     }
 }

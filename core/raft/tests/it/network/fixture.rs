@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_raft::network::tls::PeerTls;
+use coracle_raft::network::tls::{Credentials, Keyring, PeerTls};
 use coracle_raft::network::{
     BoxFuture, Greeting, Hello, Incoming, Limits, Local, Outgoing, Peers, RaftService, Reject, ReplySender,
     Server, Service, Unavailable,
@@ -308,11 +308,16 @@ pub async fn pair_of(
     dialler_tls: Option<&PeerTls>,
     listener_tls: Option<&PeerTls>,
 ) -> Pair {
+    let keyring = |tls| Keyring::new(Credentials::of_peers(tls, None, false).unwrap());
+    pair_with((dialler, keyring(dialler_tls)), (listener, keyring(listener_tls))).await
+}
+
+pub async fn pair_with(dialler: (Arc<Myself>, Keyring), listener: (Arc<Myself>, Keyring)) -> Pair {
     let node = FakeNode::new();
     let limits = Limits { handshake: Duration::from_secs(2), ..Limits::default() };
-    let listener = Peers::new(listener, listener_tls).unwrap();
-    let server = Server::start(listen().await, listener_tls, limits, listener, node.clone()).unwrap();
-    let peers = Peers::new(dialler, dialler_tls).unwrap();
+    let listener = Peers::new(listener.0, listener.1);
+    let server = Server::start(listen().await, limits, listener, node.clone());
+    let peers = Peers::new(dialler.0, dialler.1);
     peers.learn(2, &member(server.address()));
     Pair { server, node, peers }
 }

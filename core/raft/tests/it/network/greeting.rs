@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use coracle_raft::network::tls::Keyring;
 use coracle_raft::network::{CallError, Class, Limits, Peers, Reject, Server};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -123,8 +124,8 @@ async fn a_greeting_overtaken_by_events_is_asked_for_again() {
 #[tokio::test]
 async fn silent_and_surplus_connections_are_closed() {
     let limits = Limits { connections: 2, handshake: Duration::from_secs(3), ..Limits::default() };
-    let local = Peers::new(Myself::new(2), None).unwrap();
-    let server = Server::start(listen().await, None, limits, local, FakeNode::new()).unwrap();
+    let local = Peers::new(Myself::new(2), Keyring::default());
+    let server = Server::start(listen().await, limits, local, FakeNode::new());
     let mut silent = Vec::new();
     for _ in 0..2 {
         silent.push(TcpStream::connect(server.address()).await.unwrap());
@@ -138,7 +139,7 @@ async fn silent_and_surplus_connections_are_closed() {
     for mut connection in silent {
         assert_eq!(connection.read(&mut [0]).await.unwrap_or(0), 0);
     }
-    let peers = Peers::new(Myself::new(1), None).unwrap();
+    let peers = Peers::new(Myself::new(1), Keyring::default());
     peers.learn(2, &member(server.address()));
     let answer = peers.ask(2, super::fixture::soon(), |out| out.push(b'x')).await;
     assert_eq!(answer.unwrap(), "x");

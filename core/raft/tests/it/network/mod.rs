@@ -7,6 +7,8 @@ mod greeting;
 mod places;
 mod raft;
 mod raw;
+mod revoked;
+mod secrets;
 mod snapshot;
 mod tls;
 mod twins;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coracle_raft::network::Peers;
+use coracle_raft::network::tls::Keyring;
 
 use super::fixture::{Mode, Myself, Wire, listen, member, pair, pair_of, soon};
 
@@ -20,7 +21,7 @@ async fn found(peers: &Peers) {
 async fn a_member_is_found_where_it_was_said_to_be() {
     let pair = pair().await;
     let there = pair.server.address().to_string();
-    let peers = Peers::new(Myself::new(1), None).unwrap();
+    let peers = Peers::new(Myself::new(1), Keyring::default());
     peers.told(2, &there);
     assert!(peers.ask(2, soon(), |_| {}).await.is_err(), "who is no member is not looked for");
 
@@ -48,7 +49,7 @@ async fn a_member_is_found_where_it_was_said_to_be() {
 async fn a_stranger_in_one_place_is_no_refusal_if_the_member_is_in_another() {
     let (pair, myself) = (pair().await, Myself::new(1));
     let stranger = pair_of(Myself::new(1), Myself::of_cluster(2, 7), None, None).await;
-    let peers = Peers::new(myself.clone(), None).unwrap();
+    let peers = Peers::new(myself.clone(), Keyring::default());
     peers.learn(2, &member(stranger.server.address()));
     peers.told(2, &pair.server.address().to_string());
     found(&peers).await;
@@ -76,7 +77,7 @@ async fn an_open_connection_stays_until_the_member_is_gone_from_there() {
 #[tokio::test]
 async fn all_addresses_of_a_name_are_tried() {
     let pair = pair().await;
-    let peers = Peers::new(Myself::new(1), None).unwrap();
+    let peers = Peers::new(Myself::new(1), Keyring::default());
     let address = format!("localhost:{}", pair.server.address().port());
     let peer = coracle_raft::types::Member { peer: address.clone(), ..member(pair.server.address()) };
     peers.learn(2, &peer);

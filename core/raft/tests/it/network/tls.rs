@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coracle_raft::network::CallError;
 use coracle_raft::network::stream::Stream;
-use coracle_raft::network::tls::{Acceptor, ClientAuth, Connector, EdgeTls, PeerTls};
+use coracle_raft::network::tls::{Acceptor, ClientAuth, Connector, Credentials, EdgeTls, Keyring, PeerTls};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -47,6 +47,7 @@ impl Authority {
             certificate: self.path(&format!("{name}.pem")),
             key: self.path(&format!("{name}.key")),
             ca: self.path("ca.pem"),
+            crl: None,
         };
         fs::write(&tls.certificate, certificate.pem()).unwrap();
         fs::write(&tls.key, key.serialize_pem()).unwrap();
@@ -151,7 +152,7 @@ fn client(ca: &Authority, shows: Option<&PeerTls>) -> rustls::ClientConfig {
 pub async fn edge(server: &EdgeTls, client: rustls::ClientConfig) -> Result<Option<String>, std::io::Error> {
     let listener = listen().await;
     let address = listener.local_addr().unwrap();
-    let acceptor = Acceptor::tls(server.server().unwrap());
+    let acceptor = Acceptor::new(Keyring::new(server.read().unwrap()));
     let connector = Connector::tls(Arc::new(client));
     let serve = async {
         let mut stream = acceptor.accept(listener.accept().await.unwrap().0).await?;
@@ -184,6 +185,7 @@ async fn the_edge_knows_its_clients() {
         certificate: server.certificate.clone(),
         key: server.key.clone(),
         client_ca: Some(ca.path("ca.pem")),
+        client_crl: None,
         client_auth,
     };
     for (auth, nobody_is_let_in) in
@@ -222,9 +224,8 @@ fn unusable_files_are_named() {
     let empty = ca.path("empty");
     fs::write(&empty, "").unwrap();
     let said = |tls: &PeerTls, names: &Path, why: &str| {
-        let said = tls.client().unwrap_err().to_string();
+        let said = Credentials::of_peers(Some(tls), None, false).err().unwrap().to_string();
         assert!(said.contains(&names.display().to_string()) && said.contains(why), "{said}");
-        assert!(tls.server().is_err());
     };
     said(&PeerTls { certificate: missing.clone(), ..one.clone() }, &missing, "No such file");
     said(&PeerTls { key: missing.clone(), ..one.clone() }, &missing, "No such file");
@@ -237,7 +238,8 @@ fn unusable_files_are_named() {
         certificate: one.certificate.clone(),
         key: one.key.clone(),
         client_ca: None,
+        client_crl: None,
         client_auth: ClientAuth::Required,
     };
-    assert!(edge.server().unwrap_err().to_string().contains("without a client CA"));
+    assert!(edge.read().err().unwrap().to_string().contains("without a client CA"));
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coracle_raft::network::tls::Keyring;
 use coracle_raft::network::{CallError, Limits, Peers, Reject, Server};
 use tokio::net::TcpListener;
 
@@ -22,8 +23,8 @@ impl Process {
     fn start(id: u64, number: u64, listener: TcpListener) -> Self {
         let (myself, node) = (Myself::new(id), FakeNode::new());
         myself.process.store(number, Ordering::SeqCst);
-        let peers = Peers::new(myself.clone(), None).unwrap();
-        let server = Server::start(listener, None, Limits::default(), peers.clone(), node.clone()).unwrap();
+        let peers = Peers::new(myself.clone(), Keyring::default());
+        let server = Server::start(listener, Limits::default(), peers.clone(), node.clone());
         Self { myself, peers, server, node }
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use coracle_app::openings;
 use coracle_host::{memory, telemetry};
 use coracle_raft::files::Space;
 use coracle_raft::node::{Figures, Status};
@@ -37,6 +38,12 @@ pub fn load(page: &mut Page, edge: &Edge) {
     let (unsent, dropped) = edge.unsent.figures();
     page.gauge("unsent_bytes", "Large requests and answers on their way", unsent);
     page.counter("unsent_dropped", "Large answers dropped because their readers took nothing", dropped);
+}
+
+pub fn doors(page: &mut Page, edge: &Edge) {
+    let doors =
+        openings::doors(edge).into_iter().map(|it| (labels(&[("door", it.name)]), u8::from(it.is_open)));
+    page.gauges("open", "Whether a port beyond loopback lets in whoever reaches it", doors);
 }
 
 /// Of a node that saves them by itself.

@@ -1,0 +1,282 @@
+//! The two authorities in a directory, and what they sign. Keys are ECDSA on P-256, which every client reads.
+//!
+//! The name of an authority follows from its key, so the key is all that signing needs, and no two have the same name.
+//! Authorities made by other programs are not used.
+
+use std::fmt::Write as _;
+use std::fs::{DirBuilder, File};
+use std::io::Read;
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use coracle_client::api::Instant;
+use coracle_tls::{Facts, Revoked, Role, certificates};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose,
+    IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType, SerialNumber,
+    date_time_ymd,
+};
+
+use super::file::{self, Access, failed};
+use crate::exit::Failure;
+
+const DAY: u64 = 24 * 3600;
+/// All is valid from so long ago, for clocks that are behind.
+const EARLY: u64 = 3600;
+
+/// Whom an authority signs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Side {
+    Nodes,
+    Clients,
+}
+
+impl Side {
+    const BOTH: [Self; 2] = [Self::Nodes, Self::Clients];
+
+    /// Of its files.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Nodes => "nodes-ca",
+            Self::Clients => "clients-ca",
+        }
+    }
+
+    /// Key, certificate and revocation list.
+    pub fn files(self, dir: &Path) -> [PathBuf; 3] {
+        ["key", "pem", "crl"].map(|ending| dir.join(format!("{}.{ending}", self.name())))
+    }
+
+    fn common_name(self, key: &KeyPair) -> String {
+        let last = key.public_key_raw().iter().rev().take(6);
+        last.fold(format!("Coracle {} ", self.name()), |mut name, byte| {
+            let _ = write!(name, "{byte:02x}");
+            name
+        })
+    }
+
+    fn params(self, key: &KeyPair, until: u64) -> CertificateParams {
+        let mut params = params(&self.common_name(key), until);
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params
+    }
+}
+
+fn now() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+/// The type of a time is of a crate that only rcgen needs.
+macro_rules! at {
+    ($seconds:expr) => {
+        date_time_ymd(1970, 1, 1) + Duration::from_secs($seconds)
+    };
+}
+
+fn params(name: &str, until: u64) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    (params.not_before, params.not_after) = (at!(now().as_secs().saturating_sub(EARLY)), at!(until));
+    params
+}
+
+/// Make both, each with an empty revocation list; answers the files.
+pub fn create(dir: &Path, days: u32) -> Result<Vec<PathBuf>, Failure> {
+    let all = Side::BOTH.map(|side| side.files(dir)).concat();
+    file::vacant(&all, "a new authority needs another --dir")?;
+    DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| failed(dir, error))?;
+    for side in Side::BOTH {
+        let (key, [key_file, own, _]) = (KeyPair::generate()?, side.files(dir));
+        let certificate = side.params(&key, now().as_secs() + u64::from(days) * DAY).self_signed(&key)?;
+        file::write(&key_file, &key.serialize_pem(), Access::Owner, false)?;
+        file::write(&own, &certificate.pem(), Access::All, false)?;
+        Authority::open(dir, side)?.write_list(&[])?;
+    }
+    Ok(all)
+}
+
+/// Put the certificate in this file on the list of whichever has signed it; answers who, and the list.
+pub fn revoke(dir: &Path, certificate: &Path) -> Result<(Side, PathBuf), Failure> {
+    let shown = certificates(certificate, Role::Client)?;
+    let facts = Facts::of(&shown[0]).filter(|facts| !facts.is_authority());
+    let facts = facts.ok_or_else(|| {
+        failed(certificate, "an authority is not revoked, but taken out of the nodes' files")
+    })?;
+    for side in Side::BOTH {
+        let [_, own, list] = side.files(dir);
+        let own = certificates(&own, Role::Client)?;
+        if own.iter().filter_map(|one| Facts::of(one)).any(|one| facts.names_as_issuer(&one)) {
+            let authority = Authority::open(dir, side)?;
+            let before = Revoked::read(&list, &own)?;
+            let mut entries: Vec<_> = before.entries().collect();
+            if entries.iter().all(|(serial, _)| *serial != facts.serial) {
+                entries.push((facts.serial, now().as_secs()));
+            }
+            authority.write_list(&entries)?;
+            return Ok((side, list));
+        }
+    }
+    Err(failed(certificate, format_args!("no authority in {} has signed it", dir.display())))
+}
+
+/// One that can sign. No other command can meanwhile.
+pub struct Authority {
+    dir: PathBuf,
+    side: Side,
+    issuer: Issuer<'static, KeyPair>,
+    until: u64,
+    _locked: File,
+}
+
+impl Authority {
+    pub fn open(dir: &Path, side: Side) -> Result<Self, Failure> {
+        let ([key_file, own, _], mut text) = (side.files(dir), String::new());
+        let opened = File::open(&key_file).and_then(|mut file| file.read_to_string(&mut text).map(|_| file));
+        let locked = opened.map_err(|error| {
+            failed(
+                &key_file,
+                format_args!("no authority: {error}; `coracle cert authority` makes one, --dir says where"),
+            )
+        })?;
+        // Some file systems have no locks.
+        let _ = locked.lock();
+        let key =
+            KeyPair::from_pem(&text).map_err(|error| failed(&key_file, format_args!("no key: {error}")))?;
+        let (name, all) = (side.common_name(&key), certificates(&own, Role::Client)?);
+        let facts = Facts::of(&all[0]).filter(|facts| all.len() == 1 && facts.common_name() == Some(&name));
+        let foreign = || {
+            failed(&own, "it is not the one certificate that `coracle cert authority` has made for its key")
+        };
+        let until = *facts.ok_or_else(foreign)?.valid.end();
+        if until <= now().as_secs() {
+            return Err(failed(&own, "the authority has expired: make a new one in another --dir"));
+        }
+        let issuer = Issuer::new(side.params(&key, until), key);
+        Ok(Self { dir: dir.to_owned(), side, issuer, until, _locked: locked })
+    }
+
+    /// Write NAME.key and NAME.pem; answers when that expires. Only a node has hosts.
+    pub fn issue(&self, name: &str, hosts: &[String], days: u32, replaces: bool) -> Result<Instant, Failure> {
+        check_name(name)?;
+        let until = self.until.min(now().as_secs() + u64::from(days) * DAY);
+        let mut params = params(name, until);
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        if self.side == Side::Nodes {
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+            params.subject_alt_names = hosts.iter().map(|it| host(it)).collect::<Result<_, _>>()?;
+        } else {
+            params.subject_alt_names = vec![user(name)?];
+        }
+        let files = ["key", "pem"].map(|ending| self.dir.join(format!("{name}.{ending}")));
+        if !replaces {
+            file::vacant(&files, "--force replaces it")?;
+        }
+        // Its serial number follows from its key.
+        let key = KeyPair::generate()?;
+        let certificate = params.signed_by(&key, &self.issuer)?;
+        file::write(&files[0], &key.serialize_pem(), Access::Owner, replaces)?;
+        file::write(&files[1], &certificate.pem(), Access::All, replaces)?;
+        Ok(Instant::from_unix_ms(until * 1000))
+    }
+
+    /// Nothing writes it on a schedule, so it lasts as long as the authority.
+    fn write_list(&self, entries: &[(&[u8], u64)]) -> Result<(), Failure> {
+        let entry = |(serial, since): &(&[u8], u64)| RevokedCertParams {
+            serial_number: SerialNumber::from_slice(serial),
+            revocation_time: at!(*since),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: at!(now().as_secs().saturating_sub(EARLY)),
+            next_update: at!(self.until),
+            crl_number: (entries.len() as u64 + 1).into(),
+            issuing_distribution_point: None,
+            revoked_certs: entries.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let [.., path] = self.side.files(&self.dir);
+        file::write(&path, &list.signed_by(&self.issuer)?.pem()?, Access::All, true)
+    }
+}
+
+/// It names files, and is a common name.
+fn check_name(name: &str) -> Result<(), Failure> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-+@".contains(&byte));
+    if Side::BOTH.iter().any(|side| side.name().eq_ignore_ascii_case(name)) {
+        Err(Failure::Usage(format!("that is the name of an authority name={name}")))
+    } else if is_plain && name.len() <= 64 && name.starts_with(char::is_alphanumeric) {
+        Ok(())
+    } else {
+        Err(Failure::Usage(format!(
+            "a name has up to 64 letters and digits of ASCII, and . _ - + @ behind the first name={name:?}"
+        )))
+    }
+}
+
+fn is_domain(name: &str) -> bool {
+    let is_label = |label: &str| {
+        let is_plain = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        is_plain && (1..64).contains(&label.len()) && label.trim_matches('-') == label
+    };
+    let is_number = |label: &str| label.bytes().all(|byte| byte.is_ascii_digit());
+    name.len() < 254 && name.split('.').all(is_label) && !name.rsplit('.').next().is_some_and(is_number)
+}
+
+fn host(text: &str) -> Result<SanType, Failure> {
+    let wrong = |reason| Err(Failure::Usage(format!("{reason} host={text:?}")));
+    match text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
+        Ok(address) if address.is_unspecified() => {
+            wrong("nobody reaches a node at this address: name those of its machine")
+        }
+        Ok(address) => Ok(SanType::IpAddress(address)),
+        Err(_) if is_domain(text.strip_prefix("*.").unwrap_or(text)) => {
+            Ok(SanType::DnsName(text.try_into()?))
+        }
+        Err(_) => {
+            wrong("a host is a name or an address, without scheme or port; several have spaces between")
+        }
+    }
+}
+
+fn user(name: &str) -> Result<SanType, Failure> {
+    Ok(match name.split_once('@') {
+        Some((_, domain)) if is_domain(domain) => SanType::Rfc822Name(name.try_into()?),
+        None if name.contains('.') && is_domain(name) => SanType::DnsName(name.try_into()?),
+        _ => SanType::URI(format!("coracle:user:{name}").try_into()?),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_is_named_in_the_form_that_fits() {
+        let uri = |name| SanType::URI(format!("coracle:user:{name}").try_into().unwrap());
+        for name in ["ann", "v1.2", "a+b.c", "a@b@c", "ann."] {
+            assert_eq!(user(name).unwrap(), uri(name));
+        }
+        assert_eq!(user("ci.example").unwrap(), SanType::DnsName("ci.example".try_into().unwrap()));
+        assert_eq!(user("a+b@c.example").unwrap(), SanType::Rfc822Name("a+b@c.example".try_into().unwrap()));
+    }
+
+    #[test]
+    fn slips_in_names_and_hosts_are_refused() {
+        for name in ["", "../a", "a/b", ".a", "a b", "é", "Nodes-CA", &"a".repeat(65)] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+        for text in ["", "0.0.0.0", "::", "10.0.0.1:7070", "https://a", "a,b", "10.0.0.256", "*", "a..b"] {
+            assert!(host(text).is_err(), "{text}");
+        }
+        for text in ["n1", "[::1]", "10.0.0.1", "*.peers.svc"] {
+            assert!(host(text).is_ok(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! What a port shows and whom it believes, replaced as a whole while it runs.
+//!
+//! A handshake uses what is there when it begins. Connections outlive that, unless their certificate is revoked.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::{fmt, io};
+
+use coracle_tls::Revoked;
+use rustls::ServerConfig;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
+
+use super::handshake::Connector;
+use super::stream::Stream;
+
+/// The ways in which the two sides of a connection may prove who they are. The default has none, and is plain.
+pub struct Credentials {
+    /// The first that has a protocol which is asked for answers, or else the very first.
+    pub(super) servers: Vec<Arc<ServerConfig>>,
+    /// Tried in this order.
+    pub(super) connectors: Vec<Connector>,
+    pub(super) allows_plain: bool,
+    pub(super) revoked: Arc<Revoked>,
+}
+
+impl Default for Credentials {
+    fn default() -> Self {
+        Self { servers: Vec::new(), connectors: Vec::new(), allows_plain: true, revoked: Arc::default() }
+    }
+}
+
+impl Credentials {
+    #[must_use]
+    pub fn revoked(&self) -> &Revoked {
+        &self.revoked
+    }
+}
+
+/// Ready when the certificate of the other side has been revoked.
+pub type Revocation = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
+
+/// See the module. Clones share it.
+#[derive(Clone, Default)]
+pub struct Keyring(watch::Sender<Arc<Credentials>>);
+
+impl fmt::Debug for Keyring {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Keyring")
+    }
+}
+
+impl Keyring {
+    #[must_use]
+    pub fn new(credentials: Credentials) -> Self {
+        Self(watch::Sender::new(Arc::new(credentials)))
+    }
+
+    pub fn replace(&self, credentials: Credentials) {
+        self.0.send_replace(Arc::new(credentials));
+    }
+
+    #[must_use]
+    pub fn now(&self) -> Arc<Credentials> {
+        self.0.borrow().clone()
+    }
+
+    /// `None` if it cannot come: there is no certificate, or no list.
+    pub(super) fn revocation(&self, stream: &Stream) -> Option<Revocation> {
+        let Stream::Tls(tls) = stream else { return None };
+        let shown =
+            tls.get_ref().1.peer_certificates().filter(|_| !self.now().revoked.is_without_lists())?.to_vec();
+        let mut changes = self.0.subscribe();
+        Some(Box::pin(async move {
+            // The first look is for a list that came during the handshake.
+            while !changes.borrow_and_update().revoked.any(&shown) {
+                if changes.changed().await.is_err() {
+                    std::future::pending::<()>().await;
+                }
+            }
+            tracing::warn!("a connection is closed: its certificate is revoked");
+        }))
+    }
+
+    pub(super) fn watch(&self, stream: Stream) -> Revocable {
+        Revocable { revocation: self.revocation(&stream), is_revoked: false, stream }
+    }
+}
+
+/// A connection between peers, of which nothing more is read once it is revoked. That ends it.
+pub(super) struct Revocable {
+    stream: Stream,
+    revocation: Option<Revocation>,
+    is_revoked: bool,
+}
+
+impl AsyncRead for Revocable {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.is_revoked |= self.revocation.take_if(|it| it.as_mut().poll(cx).is_ready()).is_some();
+        if self.is_revoked {
+            return Poll::Ready(Err(io::Error::other("its certificate is revoked")));
+        }
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Revocable {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

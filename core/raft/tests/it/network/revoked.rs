@@ -1,0 +1,111 @@
+//! Revocation lists: whom they name, and which are taken.
+
+use std::fs;
+
+use coracle_tls::Revoked;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationList, CertificateRevocationListParams,
+    CertifiedIssuer, DnType, IsCa, KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
+};
+use rustls_pki_types::CertificateDer;
+use tempfile::NamedTempFile;
+
+type Issuer = CertifiedIssuer<'static, KeyPair>;
+
+fn params(name: &str, serial: u64, is_ca: IsCa) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    (params.serial_number, params.is_ca) = (Some(serial.into()), is_ca);
+    params.use_authority_key_identifier_extension = true;
+    params
+}
+
+fn authority(name: &str, serial: u64, above: Option<&Issuer>) -> Issuer {
+    let (params, key) =
+        (params(name, serial, IsCa::Ca(BasicConstraints::Unconstrained)), KeyPair::generate().unwrap());
+    match above {
+        Some(above) => CertifiedIssuer::signed_by(params, key, above).unwrap(),
+        None => CertifiedIssuer::self_signed(params, key).unwrap(),
+    }
+}
+
+fn leaf(serial: u64, by: &Issuer) -> CertificateDer<'static> {
+    params("leaf", serial, IsCa::NoCa).signed_by(&KeyPair::generate().unwrap(), by).unwrap().into()
+}
+
+fn list(serials: &[u64], by: &Issuer) -> CertificateRevocationList {
+    let entry = |serial: &u64| RevokedCertParams {
+        serial_number: (*serial).into(),
+        revocation_time: date_time_ymd(2000, 1, 1),
+        reason_code: Some(rcgen::RevocationReason::KeyCompromise),
+        invalidity_date: None,
+    };
+    let params = CertificateRevocationListParams {
+        this_update: date_time_ymd(2000, 1, 1),
+        next_update: date_time_ymd(2001, 1, 1),
+        crl_number: 1.into(),
+        issuing_distribution_point: None,
+        revoked_certs: serials.iter().map(entry).collect(),
+        key_identifier_method: KeyIdMethod::Sha256,
+    };
+    params.signed_by(by).unwrap()
+}
+
+fn read(bytes: impl AsRef<[u8]>, trusted: &[&Issuer]) -> Result<Revoked, String> {
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, bytes).unwrap();
+    let trusted: Vec<_> = trusted.iter().map(|one| one.der().clone()).collect();
+    Revoked::read(file.path(), &trusted).map_err(|error| error.0)
+}
+
+#[test]
+fn a_list_names_certificates_of_its_own_authority() {
+    let [old, new, other] = ["ours", "ours", "other"].map(|name| authority(name, 1, None));
+    let lists = [list(&[7, 0x80], &old), list(&[8], &new), list(&[9], &old)].map(|one| one.pem().unwrap());
+    let revoked = read(lists.concat(), &[&new, &old, &other]).unwrap();
+    let of = |by| [7, 8, 9, 0x80].map(|serial| revoked.any([&leaf(serial, by)]));
+    assert_eq!(
+        [of(&old), of(&new), of(&other)],
+        [[true, false, true, true], [false, true, false, false], [false; 4]]
+    );
+    assert_eq!(revoked.next_update(), Some(978_307_200));
+}
+
+#[test]
+fn a_revoked_authority_takes_its_certificates_with_it() {
+    let root = authority("root", 1, None);
+    let [bad, good] = [("bad", 2), ("good", 3)].map(|(name, serial)| authority(name, serial, Some(&root)));
+    let der = list(&[2], &root);
+    let shown = read(der.der(), &[&root]).unwrap();
+    assert!(shown.any([&leaf(5, &bad), bad.der()]) && !shown.any([&leaf(5, &good), good.der()]));
+    let listed = read(der.der(), &[&root, &bad, &good]).unwrap();
+    assert!(listed.any([&leaf(5, &bad)]) && !listed.any([&leaf(5, &good)]));
+}
+
+#[test]
+fn only_whole_lists_of_trusted_authorities_are_taken() {
+    let [ours, alike] = ["ours", "ours"].map(|name| authority(name, 1, None));
+    let pem = list(&[7], &ours).pem().unwrap();
+    for (text, why) in [
+        (list(&[], &alike).pem().unwrap(), "none of the trusted authorities"),
+        (pem.clone() + &pem[..100], "cut short"),
+        (ours.pem(), "holds CERTIFICATE"),
+        (String::new(), "is empty"),
+    ] {
+        let said = read(text, &[&ours]).unwrap_err();
+        assert!(said.contains(why), "{said}");
+    }
+    let (whole, mut random) = (list(&[7, 8], &ours).der().to_vec(), StdRng::seed_from_u64(1));
+    let seven = leaf(7, &ours);
+    for _ in 0..1000 {
+        let (mut junk, at) = (whole.clone(), random.random_range(0..whole.len()));
+        match random.random_range(0..8_u8) {
+            0 => junk.truncate(at),
+            1 => junk.insert(at, random.random()),
+            _ => junk[at] = random.random(),
+        }
+        assert!(read(junk, &[&ours]).ok().is_none_or(|revoked| revoked.any([&seven])));
+    }
+}

@@ -1,0 +1,154 @@
+//! Credentials that are read anew while a node runs: at SIGHUP, and when their files have changed.
+//!
+//! Files are looked at, through their links, and read once they have been the same for two looks: so a key and its certificate
+//! that are written one after the other are read together. All files of a port are taken, or none.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coracle_host::Config;
+use coracle_http::Edge;
+use coracle_raft::network::Seldom;
+use coracle_raft::network::tls::{Keyring, TlsError};
+use rustls_pki_types::UnixTime;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use crate::certificates::{Dates, Port};
+
+const LOOK: Duration = Duration::from_secs(1);
+
+/// What tells that a file has changed: which it is, how long, and when it or its mode was written. `None` if it is not there.
+type Stamp = Option<(u64, u64, u64, [i64; 4])>;
+
+fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
+    let stamp = |it: std::fs::Metadata| {
+        (it.dev(), it.ino(), it.len(), [it.mtime(), it.mtime_nsec(), it.ctime(), it.ctime_nsec()])
+    };
+    files.iter().map(|file| file.metadata().ok().map(stamp)).collect()
+}
+
+/// The credentials of a port, and the files that they were read from.
+pub struct Source {
+    pub keyring: Keyring,
+    port: Port,
+    files: Vec<PathBuf>,
+    dates: Dates,
+    /// Of what is in use; `None`: to be read whether or not it has changed.
+    taken: Option<Vec<Stamp>>,
+    /// At the last look.
+    seen: Vec<Stamp>,
+    refused: Seldom<String>,
+}
+
+impl Source {
+    pub fn read(port: Port, config: &Config) -> Result<Self, TlsError> {
+        let files = port.files(config);
+        let seen = stamps(&files);
+        let (credentials, dates) = port.read(config)?;
+        let (keyring, taken) = (Keyring::new(credentials), Some(seen.clone()));
+        Ok(Self { keyring, port, files, dates, taken, seen, refused: Seldom::default() })
+    }
+
+    /// Blocks.
+    fn look(&mut self, edge: &Edge, is_asked: bool) {
+        let before = std::mem::replace(&mut self.seen, stamps(&self.files));
+        self.taken.take_if(|_| is_asked);
+        if is_asked || (self.seen == before && self.taken.as_ref() != Some(&self.seen)) {
+            self.reload(edge, is_asked);
+        }
+    }
+
+    /// What is refused is tried again at each look: a certificate may become valid, and a disk answer again.
+    fn reload(&mut self, edge: &Edge, is_asked: bool) {
+        let port = self.port.name();
+        let read = match self.irregular() {
+            Some(file) => Err(TlsError(format!("it is no regular file file={}", file.display()))),
+            None => self.port.read(&edge.config),
+        };
+        if stamps(&self.files) != self.seen {
+            return;
+        }
+        let now = UnixTime::now().as_secs();
+        // Who runs with a flaw already may need the other files all the more.
+        let read = read.and_then(|(credentials, dates)| match (dates.flaw(now), self.dates.flaw(now)) {
+            (Some(flaw), None) => Err(TlsError(flaw)),
+            _ => Ok((credentials, dates)),
+        });
+        match read {
+            Ok((credentials, dates)) => {
+                self.keyring.replace(credentials);
+                (self.dates, self.taken, self.refused) = (dates, Some(self.seen.clone()), Seldom::default());
+                self.show(edge);
+                tracing::info!("the credentials for {port} were read anew");
+            }
+            Err(error) => {
+                self.taken = None;
+                edge.metrics.credentials_refused(port);
+                if self.refused.is_news(error.to_string()) || is_asked {
+                    tracing::error!(
+                        "new credentials for {port} are refused, and the old ones stay in use: {error}"
+                    );
+                }
+            }
+        }
+    }
+
+    /// A pipe can be read only once, and may never end.
+    fn irregular(&self) -> Option<&PathBuf> {
+        self.files.iter().find(|file| file.metadata().is_ok_and(|it| !it.is_file()))
+    }
+
+    fn show(&self, edge: &Edge) {
+        self.dates.show(edge);
+        edge.metrics.credentials_read(self.port.name(), UnixTime::now().as_secs());
+    }
+
+    async fn keep(mut self, edge: Edge, asked: Arc<Notify>) {
+        let is_fixed = self.irregular().inspect(|file| {
+            tracing::info!(file = %file.display(), "the credentials for {} are read only once: this is no regular file", self.port.name());
+        });
+        let is_fixed = is_fixed.is_some();
+        loop {
+            self.dates.remind(UnixTime::now().as_secs());
+            let is_asked = tokio::time::timeout(LOOK, asked.notified()).await.is_ok();
+            if is_fixed {
+                continue;
+            }
+            let edge = edge.clone();
+            let looked = tokio::task::spawn_blocking(move || {
+                self.look(&edge, is_asked);
+                self
+            });
+            let Ok(source) = looked.await else { return };
+            self = source;
+        }
+    }
+}
+
+/// Looks after the files of the ports until it is dropped.
+pub struct Reload(Vec<(Arc<Notify>, JoinHandle<()>)>);
+
+impl Reload {
+    pub fn start(edge: &Edge, sources: [Source; 2]) -> Self {
+        let keep = |source: Source| {
+            source.show(edge);
+            let asked = Arc::new(Notify::new());
+            (asked.clone(), tokio::spawn(source.keep(edge.clone(), asked)))
+        };
+        Self(sources.into_iter().filter(|source| !source.files.is_empty()).map(keep).collect())
+    }
+
+    /// Read all files, changed or not.
+    pub fn now(&self) {
+        self.0.iter().for_each(|(asked, _)| asked.notify_one());
+    }
+}
+
+impl Drop for Reload {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|(_, task)| task.abort());
+    }
+}
