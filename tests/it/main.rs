@@ -1,5 +1,6 @@
 //! Tests of the whole program: real processes, real sockets, real signals.
 
+mod access;
 mod backup;
 mod bad_input;
 mod bad_meetings;

@@ -218,9 +218,12 @@ impl Inner {
             | Operation::UpdateSession(_) => false,
         };
         match command.action {
-            Action::Expire(_) | Action::Compact(_) | Action::Advance | Action::TakeBack(_) => true,
-            // Who is to make room must get in, and who takes it must be got out.
-            Action::Access(_) => true,
+            // Access too: who is to make room must get in, and who takes it must be got out.
+            Action::Expire(_)
+            | Action::Compact(_)
+            | Action::Advance
+            | Action::TakeBack(_)
+            | Action::Access(_) => true,
             Action::Doubt(..) | Action::Configure(_) | Action::Raise(_) | Action::Transaction(_) => false,
             // With a key it is how a repeated receive takes its messages over.
             Action::Noop => command.idempotency.is_some(),

@@ -109,7 +109,7 @@ impl Driver {
     }
 }
 
-fn restarted(store: &Store) -> Store {
+pub fn restarted(store: &Store) -> Store {
     loaded(&store.rows())
 }
 

@@ -9,7 +9,9 @@
 use std::path::PathBuf;
 
 use coracle_recipes::Recipes;
-use coracle_store::{Action, Command, Level, Principal, Store, Timestamp};
+use coracle_store::access::{Change, Limits, Names, Role, Rule, Use, User, Verb};
+use coracle_store::command::Precondition;
+use coracle_store::{Action, Command, Family, Level, Operation, Principal, Refusal, Store, Timestamp};
 
 fn file(level: Level) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/levels/level-{}.lz4", level.0))
@@ -71,6 +73,79 @@ fn entries_of_former_levels_leave_what_they_left() {
         });
         assert!(count > 10_000, "{count} entries of level {}", level.0);
     }
+}
+
+/// Whatever the recipes can be asked, a user with every verb is answered as in an open cluster, one without any is denied,
+/// and what is counted of it is the same after a restart.
+#[test]
+fn every_entry_is_judged() {
+    let command = |principal, action| Command { principal, idempotency: None, guards: Vec::new(), action };
+    let (ann, bob) = (Principal::user("ann"), Principal::user("bob"));
+    let verbs = Verb::ALL.into_iter().filter(|verb| *verb != Verb::Admin).collect();
+    let limits = Limits { bytes: Some(u64::MAX / 2), ..Limits::default() };
+    let role =
+        |name: &str, rule| Change::Role(name.into(), Role { rules: vec![rule], limits }, Precondition::None);
+    let user = |name: &str, roles: &[&str]| {
+        let roles = roles.iter().map(|role| (*role).into()).collect();
+        Change::User(name.into(), User { roles, password: None }, Precondition::None)
+    };
+    let store = |is_closed| {
+        let roles =
+            [role("all", Rule { verbs, names: Names::all(Family::ANY) }), role("admin", Rule::everything())];
+        let users = [user("ann", &["all"]), user("bob", &[]), user("root", &["admin"])];
+        // As many keys in both.
+        let last = if is_closed { Change::Close(true) } else { user("other", &[]) };
+        let changes = roles.into_iter().chain(users).chain([last]).collect();
+        let mut store = Store::new(Box::new(Recipes), Level::NEWEST);
+        store
+            .apply(Timestamp(0), &command(Principal::cluster(), Action::Access(changes)).encode())
+            .result
+            .unwrap();
+        store
+    };
+    let (tape, mut denied) = (read(Level::FIVE), 0);
+    for run in entries(&tape).chunk_by(|a, b| a.run == b.run) {
+        let (mut open, mut closed) = (store(false), store(true));
+        for entry in run {
+            let Ok(mut asked) = Command::decode(&tape[entry.command.clone()]) else { continue };
+            if matches!(asked.action, Action::One(Operation::Program(_))) {
+                let of_bob = command(bob.clone(), asked.action.clone()).encode();
+                let result = closed.apply(entry.time, &of_bob).result;
+                assert!(
+                    matches!(result, Err(Refusal::Denied(_) | Refusal::Malformed)),
+                    "{asked:?}: {result:?}"
+                );
+                denied += 1;
+            }
+            let is_duty = matches!(
+                asked.action,
+                Action::Expire(_) | Action::Doubt(..) | Action::Advance | Action::Raise(_)
+            );
+            asked.principal = if is_duty { Principal::cluster() } else { ann.clone() };
+            let (expected, actual) =
+                (open.apply(entry.time, &asked.encode()), closed.apply(entry.time, &asked.encode()));
+            // That key has another size.
+            if matches!(expected.result, Err(Refusal::QuotaExceeded(..)))
+                || matches!(actual.result, Err(Refusal::QuotaExceeded(..)))
+            {
+                break;
+            }
+            // What no recipe can read is refused by the judge, wherever it stands.
+            if actual.result == Err(Refusal::Malformed) && open.revision() != closed.revision() {
+                break;
+            }
+            assert!(actual == expected || actual.result == Err(Refusal::Malformed), "{asked:?}: {actual:?}");
+        }
+        let rights = closed.policy().rights(&ann, closed.now()).unwrap();
+        for session in closed.sessions() {
+            assert_eq!(closed.judge(&ann, rights).session(session.id, Use::Renew), Ok(()));
+        }
+        assert_eq!(
+            crate::driver::restarted(&closed).policy().bytes_of("all"),
+            closed.policy().bytes_of("all")
+        );
+    }
+    assert!(denied > 5_000, "{denied}");
 }
 
 /// A store that is raised in the middle of its life goes on from what it has.

@@ -231,8 +231,8 @@ pub fn ids(view: View<'_>, sight: &Sight, prefix: &str, after: Option<&str>, lim
     let Some(before) = least.ok().filter(|_| prefix.len() <= 16) else { return Vec::new() };
     let after = after.and_then(|after| after.parse().ok());
     let start = after.max(before.checked_sub(1).map(SessionId));
-    let Ok(last) = u64::from_str_radix(&format!("{prefix:f<16}"), 16) else { return Vec::new() };
-    let found = view.sessions(start).take_while(|it| it.id.0 <= last).filter(|it| sight.session(view, it));
+    let Ok(end) = u64::from_str_radix(&format!("{prefix:f<16}"), 16) else { return Vec::new() };
+    let found = view.sessions(start).take_while(|it| it.id.0 <= end).filter(|it| sight.session(view, it));
     found.map(|it| it.id.to_string()).take_while(|id| id.starts_with(prefix)).take(limit).collect()
 }
 

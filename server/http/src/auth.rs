@@ -68,14 +68,14 @@ pub async fn init(mut call: Call) -> Answer {
 pub async fn set_role(mut call: Call) -> Answer {
     let (name, precondition) = (name(&call)?, precondition(&mut call)?);
     let (config, bytes) = call.required_json::<api::RoleConfig>(ROLE).await?;
-    let rule =
+    let parsed =
         |text: &String| rules::parse(text).map_err(|why| bad_body(format!("allow: {why} rule={text:?}")));
     let api::Limits { rate, streams, waits, sessions, bytes: most } = config.limits;
     if rate == Some(0) {
         return Err(bad_body("limits.rate: at least 1; leave it out for no limit"));
     }
     let limits = Limits { rate, streams, waits, sessions, bytes: most };
-    let role = Role { rules: config.allow.iter().map(rule).collect::<Answer<_>>()?, limits };
+    let role = Role { rules: config.allow.iter().map(parsed).collect::<Answer<_>>()?, limits };
     let caller = call.caller(&bytes)?;
     let edit = |before: Option<(Role, Revision)>| meets(before, &name, precondition).map(|_| role.clone());
     written::<Role>(&call, &name, &admin::edit(&call.edge, caller, &name, edit).await?)

@@ -30,6 +30,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
             "ETCD_V2",
             "INSTALLING",
             "OPERATING",
+            "SECURITY",
             "TLS",
             "PEERS",
             "SIZING",

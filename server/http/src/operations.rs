@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use coracle_api::{self as api, Span};
+use coracle_app::access::Sight;
 use coracle_app::health::Checks;
 use coracle_app::session::TTL_DEFAULT;
 use coracle_app::{cluster, health, openings};
@@ -156,12 +157,12 @@ pub fn plain(status: StatusCode, content_type: &'static str, text: String) -> Re
 
 /// `GET /metrics`
 pub async fn metrics(call: Call) -> Answer {
-    scraped(&call.edge, &call.query, &call.headers).await
+    scraped(&call.edge, &call.query, &call.headers, &call.pass.sight()).await
 }
 
-pub async fn scraped(edge: &Edge, query: &Query, headers: &HeaderMap) -> Answer {
+pub async fn scraped(edge: &Edge, query: &Query, headers: &HeaderMap, sight: &Sight) -> Answer {
     query.done()?;
-    let text = edge.metrics.render(edge).await;
+    let text = edge.metrics.render(edge, sight).await;
     let accepted = || headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let accepts = |kind| accepted().any(|kinds| kinds.contains(kind));
     Ok(if accepts("text/plain") && !accepts("application/openmetrics-text") {

@@ -171,7 +171,9 @@ impl Server {
         say_how_to_grow(&config, &node, &client);
         config.max_unsent.get_or_insert_with(|| memory::unsent(memory::available()));
         let edge = Edge::new(App::new(node.clone(), config), hosts, etcd);
-        audit.into_iter().for_each(|file| edge.gate.audit.write_to(file));
+        if let Some(file) = audit {
+            edge.gate.audit.write_to(file);
+        }
         let reload = Reload::start(&edge, [clients, peers]);
         for door in openings::open(&edge) {
             tracing::warn!(door = door.name, "OPEN: {door}");

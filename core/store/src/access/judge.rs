@@ -123,7 +123,6 @@ impl Judge<'_> {
     pub(crate) fn command(self, guards: &mut [Condition], action: &mut Action) -> Verdict {
         self.conditions(guards)?;
         match action {
-            Action::Noop => Ok(()),
             Action::One(operation) => self.operation(operation),
             Action::Transaction(transaction) => {
                 self.conditions(&mut transaction.conditions)?;
@@ -136,7 +135,7 @@ impl Judge<'_> {
             }
             Action::Etcd(Ask::Transact(transaction)) => self.etcd(transaction),
             Action::Etcd(Ask::Revoke(id)) => self.session(*id, Use::Close),
-            Action::Etcd(Ask::Grant(..) | Ask::Leap(FIRST)) => Ok(()),
+            Action::Noop | Action::Etcd(Ask::Grant(..) | Ask::Leap(FIRST)) => Ok(()),
             Action::Access(changes) if changes.iter().all(Change::is_own) => Ok(()),
             Action::Compact(_) | Action::Configure(_) | Action::Etcd(Ask::Compact(_)) => {
                 self.need(Verb::Configure.on(Names::all(Family::CLUSTER)))

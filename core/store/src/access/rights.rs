@@ -48,8 +48,8 @@ impl Rights {
 
     #[must_use]
     pub fn of(roles: &[&Role]) -> Self {
-        let rules = || roles.iter().flat_map(|role| &role.rules);
-        let spans = |verb| Spans::of(rules().filter(|rule| rule.allows(verb)).flat_map(Rule::spread));
+        let all = || roles.iter().flat_map(|role| &role.rules);
+        let spans = |verb| Spans::of(all().filter(|rule| rule.allows(verb)).flat_map(Rule::spread));
         let most =
             |limit: fn(&Limits) -> Option<u64>| roles.iter().filter_map(|role| limit(&role.limits)).max();
         Self {

@@ -2,6 +2,7 @@
 
 use coracle_store::{Delta, Row, RowSource};
 
+mod access;
 mod commands;
 mod etcd;
 mod golden;

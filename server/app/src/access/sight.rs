@@ -1,10 +1,12 @@
-//! What a caller is shown where it names nothing: among all sessions, and among all events.
+//! What a caller is shown where it names nothing: among all sessions, all events, and the queues in metrics.
 
 use std::sync::Arc;
 
 use coracle_recipes::{self as recipes, Described, Recipes};
 use coracle_store::access::{Judge, Names, Rights, Use, Verb};
 use coracle_store::{Event, Family, Key, Principal, Session, View};
+
+use crate::App;
 
 /// See the module.
 #[derive(Clone)]
@@ -17,6 +19,17 @@ pub struct Sight {
 impl Sight {
     pub(super) fn new(who: Principal, rights: Option<Arc<Rights>>) -> Self {
         Self { who, rights: rights.filter(|rights| !rights.is_admin()) }
+    }
+
+    /// Of whoever reaches a port that asks for no name: everything in an open cluster, nothing in a closed one.
+    #[must_use]
+    pub fn of_strangers(app: &App) -> Self {
+        Self::new(Principal::stranger(None), app.is_closed().then(Arc::default))
+    }
+
+    #[must_use]
+    pub fn queue(&self, name: &str) -> bool {
+        self.reads(|| Some(recipes::rights::object(recipes::queue::FAMILY, name)))
     }
 
     fn reads(&self, names: impl FnOnce() -> Option<Names>) -> bool {

@@ -33,9 +33,10 @@ pub struct Visit {
     /// Its time is counted as that of a wait, which ends when its caller is gone.
     pub waits: bool,
     /// An answer whose status does not say how it has ended has another one among its extensions.
-    pub answer:
-        Box<dyn FnOnce(App, Arc<Visitor>, Request) -> BoxFuture<'static, http::Response<GuestBody>> + Send>,
+    pub answer: Box<dyn FnOnce(App, Arc<Visitor>, Request) -> Answering + Send>,
 }
+
+type Answering = BoxFuture<'static, http::Response<GuestBody>>;
 
 /// Have the connection probed while a stream is open: it may be silent for ever, and so would be a machine that is lost.
 pub fn probe_meanwhile(body: &mut GuestBody, link: &Weak<Link>, edge: &Edge) {

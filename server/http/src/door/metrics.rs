@@ -8,6 +8,7 @@ mod process;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use coracle_app::access::Sight;
 use coracle_app::census::Census;
 use coracle_app::{cluster, health};
 use http::{Method, StatusCode};
@@ -165,7 +166,7 @@ impl Metrics {
     }
 
     /// What was counted here, and what the node knows of itself now, in `OpenMetrics`.
-    pub async fn render(&self, edge: &Edge) -> String {
+    pub async fn render(&self, edge: &Edge, sight: &Sight) -> String {
         let locks = self.census.locks(edge).await;
         let queues = self.census.queues(edge, health::figures(edge).now).await;
         let disk = health::disk(edge).await;
@@ -176,10 +177,11 @@ impl Metrics {
         node::members(&mut page, &figures);
         node::storage(&mut page, &status, &figures);
         contents::state(&mut page, &status, &figures, &health::contents(edge));
-        contents::census(&mut page, locks.as_ref(), queues.as_ref());
+        contents::census(&mut page, locks.as_ref(), queues.as_ref(), sight);
         process::machine(&mut page, &status, &figures, disk);
         process::load(&mut page, edge);
         process::doors(&mut page, edge);
+        process::access(&mut page, edge);
         process::backups(&mut page, edge);
         // Ends with the `# EOF` of the exposition format.
         if let Err(error) = encode(&mut page.0, &self.registry) {

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use coracle_app::access::Sight;
 use coracle_host::descriptors::PROBES;
 use http::{HeaderValue, Method, StatusCode, header};
 use hyper::server::conn::http1;
@@ -95,7 +96,9 @@ async fn answer(request: Request, edge: Option<Edge>) -> Answer {
         ("/livez" | "/readyz" | "/metrics", _) if !reads => Ok(only_reads()),
         ("/livez", Some(edge)) => operations::alive(&edge, &mut query),
         ("/readyz", Some(edge)) => operations::ready(&edge, &mut query, edge.deadline()).await,
-        ("/metrics", Some(edge)) => operations::scraped(&edge, &query, &head.headers).await,
+        ("/metrics", Some(edge)) => {
+            operations::scraped(&edge, &query, &head.headers, &Sight::of_strangers(&edge)).await
+        }
         ("/livez", None) => operations::report(&mut query, vec![("stopped", None)], &[]),
         ("/readyz", None) => {
             operations::report(&mut query, vec![("started", Some(STARTING.to_owned()))], &[])

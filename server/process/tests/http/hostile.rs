@@ -114,9 +114,12 @@ async fn every_parameter_given_wrongly_is_named_and_changes_nothing() {
     let running = start(|_| {}).await;
     let address = running.address;
     let before = running.server.node().read(|store| (store.revision(), store.hash()));
-    let checks = operations().into_iter().map(|(method, path, operation)| {
-        tokio::spawn(async move { wrong_parameters(address, &method, path, operation).await })
-    });
+    // That one has no sample, which would be a token that everybody knows.
+    let checks = operations().into_iter().filter(|(_, path, _)| *path != "/v1/auth/init").map(
+        |(method, path, operation)| {
+            tokio::spawn(async move { wrong_parameters(address, &method, path, operation).await })
+        },
+    );
     let (mut wrong, mut sent) = (String::new(), 0);
     for check in checks.collect::<Vec<_>>() {
         let (said, requests) = check.await.expect("no panic");

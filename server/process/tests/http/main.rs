@@ -1,5 +1,6 @@
 //! The edge against a node of its own, over real sockets.
 
+mod access;
 mod browsers;
 mod client;
 mod connections;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use coracle_server::config::ClientAuth;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use rustls::RootCertStore;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -61,6 +61,15 @@ impl Authority {
 }
 
 async fn secure(authority: &Authority, directory: &Path, auth: ClientAuth) -> Running {
+    secure_with(authority, directory, auth, false).await
+}
+
+async fn secure_with(
+    authority: &Authority,
+    directory: &Path,
+    auth: ClientAuth,
+    common_counts: bool,
+) -> Running {
     let (certificate, key) = authority.sign("server");
     let (cert_file, key_file, ca_file) =
         (directory.join("s.pem"), directory.join("s.key"), directory.join("ca.pem"));
@@ -70,7 +79,7 @@ async fn secure(authority: &Authority, directory: &Path, auth: ClientAuth) -> Ru
     start(|config| {
         (config.tls_cert, config.tls_key) = (Some(cert_file), Some(key_file));
         config.tls_client_ca = (auth != ClientAuth::None).then_some(ca_file);
-        config.tls_client_auth = auth;
+        (config.tls_client_auth, config.tls_client_cn) = (auth, common_counts);
     })
     .await
 }
@@ -84,7 +93,7 @@ async fn connect(address: SocketAddr, connector: &TlsConnector) -> std::io::Resu
 async fn ask(address: SocketAddr, connector: &TlsConnector, method: &str, path: &str, body: &[u8]) -> String {
     let Ok(mut stream) = connect(address, connector).await else { return String::new() };
     let mut answer = Vec::new();
-    let bytes = request(method, path, &[("Connection", "close"), ("Idempotency-Key", "same")], body);
+    let bytes = request(method, path, &[("Connection", "close"), ("Idempotency-Key", path)], body);
     if stream.write_all(&bytes).await.is_ok() {
         let _ = stream.read_to_end(&mut answer).await;
     }
@@ -104,6 +113,54 @@ async fn certificates_are_optional_and_name_the_principal() {
     assert!(put(&nobody, b"2").await.starts_with("HTTP/1.1 200"));
     assert!(put(&ann, b"1").await.contains("idempotency-replayed: true"));
     assert!(put(&ann, b"3").await.starts_with("HTTP/1.1 422"));
+}
+
+#[tokio::test]
+async fn in_a_closed_cluster_an_alternative_name_is_the_user_and_the_common_name_only_if_it_is_told_so() {
+    let authority = Authority::new();
+    let client = |common: &str, names: &[SanType]| {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.distinguished_name.push(DnType::CommonName, common);
+        params.subject_alt_names = names.to_vec();
+        let certificate = params.signed_by(&key, &authority.0).unwrap().pem();
+        authority.connector(Some((&certificate, &key.serialize_pem())), &[])
+    };
+    let (host, uri) = (
+        |it: &str| SanType::DnsName(it.try_into().unwrap()),
+        |it: &str| SanType::URI(it.try_into().unwrap()),
+    );
+    for common_counts in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let running = secure_with(&authority, directory.path(), ClientAuth::Optional, common_counts).await;
+        let nobody = authority.connector(None, &[]);
+        for user in ["ann", "web.example", "bob@example.org", "spiffe:%2F%2Fa%2Fb", "127.0.0.1", "localhost"]
+        {
+            ask(running.address, &nobody, "PUT", &format!("/v1/auth/users/{user}"), b"").await;
+        }
+        let init = format!(r#"{{"token":"cor_{}"}}"#, "a".repeat(43));
+        assert!(
+            ask(running.address, &nobody, "POST", "/v1/auth/init", init.as_bytes())
+                .await
+                .starts_with("HTTP/1.1 201")
+        );
+        for (connector, says) in [
+            (client("ann", &[host("other"), host("web.example")]), "\"user:web.example\""),
+            (
+                client("x", &[SanType::Rfc822Name("bob@example.org".try_into().unwrap())]),
+                "\"user:bob@example.org\"",
+            ),
+            (client("x", &[uri("spiffe://a/b")]), "\"user:spiffe://a/b\""),
+            (client("x", &[uri("coracle:user:ann")]), "\"user:ann\""),
+            (client("ann", &[]), if common_counts { "\"user:ann\"" } else { "HTTP/1.1 401" }),
+            (client("user:ann", &[]), "HTTP/1.1 401"),
+            (client("cluster", &[]), "HTTP/1.1 401"),
+            (client("x", &[SanType::IpAddress([127, 0, 0, 1].into())]), "HTTP/1.1 401"),
+            (nobody, "HTTP/1.1 401"),
+        ] {
+            let answer = ask(running.address, &connector, "GET", "/v1/auth/me", b"").await;
+            assert!(answer.contains(says), "{says}: {answer}");
+        }
+    }
 }
 
 #[tokio::test]

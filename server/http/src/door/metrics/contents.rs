@@ -1,5 +1,7 @@
-//! Metrics of what the state holds. The only names of clients in any label are those of queues, and they are bounded.
+//! Metrics of what the state holds. The only names of clients in any label are those of queues that the
+//! caller may read, and they are bounded.
 
+use coracle_app::access::Sight;
 use coracle_app::census::{Backlog, Count, Locks, Queues};
 use coracle_app::health::Contents;
 use coracle_raft::node::{Figures, Status};
@@ -22,7 +24,7 @@ pub fn state(page: &mut Page, status: &Status, figures: &Figures, contents: &Con
     page.counter("sessions_expired", "Sessions this node has expired as leader", figures.sessions_expired);
 }
 
-pub fn census(page: &mut Page, locks: Option<&Count<Locks>>, queues: Option<&Count<Queues>>) {
+pub fn census(page: &mut Page, locks: Option<&Count<Locks>>, queues: Option<&Count<Queues>>, sight: &Sight) {
     let began = [("locks", locks.map(|count| count.began)), ("queues", queues.map(|count| count.began))];
     let ages = began.into_iter();
     let ages =
@@ -38,7 +40,7 @@ pub fn census(page: &mut Page, locks: Option<&Count<Locks>>, queues: Option<&Cou
     }
     if let Some(Count { sum, .. }) = queues {
         all_queues(page, sum);
-        named_queues(page, sum);
+        named_queues(page, sum, sight);
     }
 }
 
@@ -52,16 +54,17 @@ fn all_queues(page: &mut Page, queues: &Queues) {
     page.gauge("queue_oldest_seconds", help, queues.oldest.as_secs_f64());
 }
 
-fn named_queues(page: &mut Page, queues: &Queues) {
-    let ages = queues.named().map(|(queue, age, _)| (labels(&[("queue", queue)]), age.as_secs_f64()));
+fn named_queues(page: &mut Page, queues: &Queues, sight: &Sight) {
+    let named = || queues.named().filter(|(queue, ..)| sight.queue(queue));
+    let ages = named().map(|(queue, age, _)| (labels(&[("queue", queue)]), age.as_secs_f64()));
     page.gauges("named_queue_oldest_seconds", "Age of the oldest message of a queue", ages);
-    let messages = queues.named().flat_map(|(queue, _, backlog)| {
+    let messages = named().flat_map(|(queue, _, backlog)| {
         backlog.states().map(|(state, count)| (labels(&[("queue", queue), ("state", state)]), count))
     });
     page.gauges("named_queue_messages", "Messages in a queue", messages);
     page.gauge(
         "unnamed_queues",
-        "Queues with messages beyond those that --metrics-queues names",
-        queues.unnamed,
+        "Queues with messages that are not named",
+        queues.unnamed + (queues.named().count() - named().count()) as u64,
     );
 }

@@ -59,3 +59,11 @@ pub fn backups(page: &mut Page, edge: &Edge) {
         page.counter("backup_failures", "Backups of this node that were not saved", failures);
     }
 }
+
+pub fn access(page: &mut Page, edge: &Edge) {
+    let [strangers, denied, limited] = edge.gate.refused.each_ref().map(|it| it.load(Ordering::Relaxed));
+    page.counter("access_unauthenticated", "Calls refused because their caller is not known", strangers);
+    page.counter("access_denied", "Calls refused for want of a right", denied);
+    page.counter("access_limited", "Calls refused for a limit of a role, or after wrong passwords", limited);
+    page.counter("audit_left_out", "Lines that the audit log does not have", edge.gate.audit.left_out());
+}

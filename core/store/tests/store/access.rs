@@ -1,0 +1,187 @@
+//! Rights and tallies beside a model that asks each rule about each name.
+
+use coracle_store::access::{
+    Change, Denial, Kind, LOGINS, Limits, Names, Password, Rights, Role, Rule, User, Verb,
+};
+use coracle_store::command::{Delete, Precondition, Put};
+use coracle_store::limits::KEY_OVERHEAD;
+use coracle_store::program::NoProgram;
+use coracle_store::{
+    Action, Attach, Command, ContentType, Family, Key, Level, Loader, Millis, Operation, Principal, Refusal,
+    Store, Timestamp,
+};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use crate::runs::runs;
+
+const BYTES: [u8; 4] = [0, 1, b'a', 0xff];
+
+fn key() -> impl Strategy<Value = Key> {
+    vec(prop::sample::select(&BYTES[..]), 0..3).prop_map(|name| Key::new(Family::KV, &name))
+}
+
+fn names() -> impl Strategy<Value = Names> {
+    let range = (key(), prop::option::of(key()))
+        .prop_filter("not empty", |(start, end)| end.as_ref().is_none_or(|end| start < end));
+    prop_oneof![
+        key().prop_map(Names::One),
+        key().prop_map(Names::Prefix),
+        range.prop_map(|(start, end)| Names::Range(start, end))
+    ]
+}
+
+fn role() -> impl Strategy<Value = Role> {
+    let verbs = vec(prop::sample::select(&[Verb::Read, Verb::Write, Verb::Admin][..]), 1..3);
+    let rule = (verbs, names()).prop_map(|(verbs, names)| Rule { verbs: verbs.into_iter().collect(), names });
+    vec(rule, 0..5)
+        .prop_map(|rules| Role { rules, limits: Limits { bytes: Some(1 << 40), ..Limits::default() } })
+}
+
+fn has(names: &Names, key: &Key) -> bool {
+    match names {
+        Names::One(one) => one == key,
+        Names::Prefix(prefix) => key.as_bytes().starts_with(prefix.as_bytes()),
+        Names::Range(start, end) => start <= key && end.as_ref().is_none_or(|end| key < end),
+    }
+}
+
+fn allows(role: &Role, verb: Verb, key: &Key) -> bool {
+    role.rules
+        .iter()
+        .any(|rule| (rule.verbs.has(verb) || rule.verbs.has(Verb::Admin)) && has(&rule.names, key))
+}
+
+/// Every key at which a rule can begin or end, and some between.
+fn universe() -> Vec<Key> {
+    let mut all = vec![Key::new(Family::KV, &[])];
+    for length in 0..3 {
+        let longer = all.iter().filter(|key| key.name().len() == length);
+        let longer: Vec<_> =
+            longer.flat_map(|key| [0, 1, 2, b'a', b'b', 0xff].map(|byte| key.within(&[&[byte]]))).collect();
+        all.extend(longer);
+    }
+    all
+}
+
+fn apply(store: &mut Store, principal: Principal, action: Action) -> Result<(), Refusal> {
+    let command = Command { principal, idempotency: None, guards: Vec::new(), action };
+    store.apply(Timestamp(1), &command.encode()).result.map(drop)
+}
+
+fn restarted(store: &Store) -> Store {
+    let mut loader = Loader::new(Box::new(NoProgram));
+    store.rows().iter().for_each(|row| loader.row(row.table, &row.key, row.value.as_ref().unwrap()).unwrap());
+    loader.finish().unwrap()
+}
+
+fn user(name: &str, roles: &[&str], password: Option<Password>) -> Change {
+    Change::User(
+        name.into(),
+        User { roles: roles.iter().map(|it| (*it).into()).collect(), password },
+        Precondition::None,
+    )
+}
+
+fn closed(level: Level) -> (Store, Result<(), Refusal>) {
+    let mut store = Store::new(Box::new(NoProgram), level);
+    let role =
+        |name: &str, rules| Change::Role(name.into(), Role { rules, ..Role::default() }, Precondition::None);
+    let roles = [role("admin", vec![Rule::everything()]), role("0", Vec::new()), role("1", Vec::new())];
+    let rest = [user("root", &["admin"], None), user("ann", &["0", "1"], None), Change::Close(true)];
+    let result =
+        apply(&mut store, Principal::stranger(None), Action::Access(roles.into_iter().chain(rest).collect()));
+    (store, result)
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Role(usize, Role),
+    /// Without a length it is deleted.
+    Write(Key, Option<usize>),
+    /// A role is changed in an entry that is refused.
+    Undone(Role),
+    Restart,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let named = key().prop_filter("a name", |key| !key.name().is_empty());
+    prop_oneof![
+        2 => (0..2_usize, role()).prop_map(|(which, role)| Step::Role(which, role)),
+        8 => (named, prop::option::of(0..9_usize)).prop_map(|(key, length)| Step::Write(key, length)),
+        1 => role().prop_map(Step::Undone),
+        1 => Just(Step::Restart),
+    ]
+}
+
+proptest! {
+    #![proptest_config(runs(512))]
+
+    #[test]
+    fn names_are_allowed_if_each_of_them_is(roles in vec(role(), 1..3), asked in vec(names(), 8)) {
+        let (rights, universe) = (Rights::of(&roles.iter().collect::<Vec<_>>()), universe());
+        for (names, verb) in asked.iter().zip([Verb::Read, Verb::Write].into_iter().cycle()) {
+            let mut each = universe.iter().filter(|key| has(names, key));
+            let expected = each.all(|key| roles.iter().any(|role| allows(role, verb, key)));
+            prop_assert_eq!(rights.allow(&verb.on(names.clone())), expected, "{:?} {:?}", verb, names);
+        }
+    }
+
+    #[test]
+    fn entries_are_judged_and_counted_by_the_rules_of_their_revision(steps in vec(step(), 0..40)) {
+        let (mut store, mut roles) = (closed(Level::NEWEST).0, [Role::default(), Role::default()]);
+        let set = |which: usize, role| Change::Role(which.to_string().into(), role, Precondition::None);
+        for step in steps {
+            match step {
+                Step::Role(which, role) => {
+                    roles[which] = role.clone();
+                    apply(&mut store, Principal::user("root"), Action::Access(vec![set(which, role)])).unwrap();
+                }
+                Step::Undone(role) => {
+                    let changes = vec![set(0, role), Change::Remove(Kind::User, "root".into())];
+                    prop_assert_eq!(apply(&mut store, Principal::user("root"), Action::Access(changes)), Err(Denial::LastAdmin.into()));
+                }
+                Step::Write(key, length) => {
+                    let may = roles.iter().any(|role| allows(role, Verb::Write, &key));
+                    let (precondition, return_previous) = (Precondition::None, false);
+                    let action = Action::One(match length {
+                        None => Operation::Delete(Delete { key, precondition, return_previous }),
+                        Some(length) => {
+                            let (value, content_type) = (vec![0; length].into(), ContentType::Binary);
+                            Operation::Put(Put { key, value, content_type, attach: Attach::None, precondition, return_previous })
+                        }
+                    });
+                    prop_assert_eq!(apply(&mut store, Principal::stranger(Some("user:root")), action.clone()), Err(Denial::Stranger.into()));
+                    prop_assert_eq!(apply(&mut store, Principal::user("ann"), action).is_ok(), may);
+                }
+                Step::Restart => store = restarted(&store),
+            }
+            for (which, role) in roles.iter().enumerate() {
+                let counted = store.view().scan(Family::KV, &[]).filter(|(key, _)| allows(role, Verb::Write, key));
+                let bytes: usize = counted.map(|(key, record)| key.as_bytes().len() + record.value.len() + KEY_OVERHEAD).sum();
+                prop_assert_eq!(store.policy().bytes_of(&which.to_string()), role.limits.bytes.map(|_| bytes as u64));
+            }
+        }
+    }
+}
+
+#[test]
+fn below_its_level_nobody_closes_a_cluster() {
+    assert_eq!(closed(Level::FIVE).1, Err(Refusal::Malformed));
+}
+
+#[test]
+fn a_user_keeps_its_newest_logins_and_gets_none_for_a_password_that_it_had() {
+    let mut store = closed(Level::NEWEST).0;
+    let password = Password { kibibytes: 1, passes: 1, salt: [0; 16].into(), hash: [0; 32].into() };
+    apply(&mut store, Principal::cluster(), Action::Access(vec![user("ann", &[], Some(password))])).unwrap();
+    let digest = |n: usize| std::array::from_fn(|place| n.to_le_bytes()[place % 8]).into();
+    let login = |password, n| Action::Access(vec![Change::Login(password, digest(n), Millis(9))]);
+    (0..=LOGINS).for_each(|n| apply(&mut store, Principal::user("ann"), login(password, n)).unwrap());
+    let other = login(Password { salt: [1; 16].into(), ..password }, 0);
+    assert_eq!(apply(&mut store, Principal::user("ann"), other), Err(Denial::Stranger.into()));
+    assert_eq!(
+        [0, 1, LOGINS].map(|n| restarted(&store).policy().bearer(&digest(n)).is_some()),
+        [false, true, true]
+    );
+}

@@ -1,0 +1,139 @@
+//! Who may do what, on a node that is closed.
+
+mod audit;
+mod identity;
+mod limits;
+mod matrix;
+mod parts;
+mod sessions;
+mod taken_back;
+
+use std::net::SocketAddr;
+
+use coracle_server::Config;
+use serde_json::{Value, json};
+
+use crate::client::{Answer, Client, Frames, request};
+use crate::document;
+use crate::server::{Running, start};
+
+const ADMIN: &str = "cor_0123456789012345678901234567890123456789012";
+
+/// Somebody who sends one `Authorization`, or none.
+#[derive(Clone)]
+pub struct Who {
+    address: SocketAddr,
+    authorization: Option<String>,
+}
+
+impl Who {
+    pub fn nobody(running: &Running) -> Self {
+        Self { address: running.address, authorization: None }
+    }
+
+    fn showing(&self, authorization: String) -> Self {
+        Self { address: self.address, authorization: Some(authorization) }
+    }
+
+    fn bearing(&self, token: &str) -> Self {
+        self.showing(format!("Bearer {token}"))
+    }
+
+    fn headers(&self) -> Vec<(&str, &str)> {
+        self.authorization.iter().map(|it| ("Authorization", it.as_str())).collect()
+    }
+
+    /// Send `METHOD /path` on a connection of its own.
+    async fn send(&self, line: &str, more: &[(&str, &str)], body: &str) -> Client {
+        let (method, target) = line.split_once(' ').unwrap();
+        let mut client = Client::connect(self.address).await;
+        client.send(&request(method, target, &[&self.headers(), more].concat(), body.as_bytes())).await;
+        client
+    }
+
+    async fn call_with(&self, line: &str, more: &[(&str, &str)], body: &str) -> Answer {
+        let answer = self.send(line, more, body).await.answer(false).await;
+        let (method, target) = line.split_once(' ').unwrap();
+        document::check(method, target, &answer);
+        answer
+    }
+
+    async fn call(&self, line: &str, body: &str) -> Answer {
+        self.call_with(line, &[], body).await
+    }
+
+    /// The JSON of an answer that must be a good one.
+    pub async fn may(&self, line: &str, body: &str) -> Value {
+        let answer = self.call(line, body).await;
+        assert!(answer.status < 300, "{line}: {}", answer.text());
+        serde_json::from_slice(&answer.body).unwrap_or_default()
+    }
+
+    /// The problem of an answer that must be one with this code.
+    async fn gets(&self, code: &str, line: &str, body: &str) -> Value {
+        let answer = self.call(line, body).await;
+        assert_eq!(answer.code(), code, "{line} {body}: {}", answer.text());
+        answer.json()
+    }
+
+    /// It is refused, for want of this rule.
+    async fn lacks(&self, missing: &str, line: &str, body: &str) {
+        assert_eq!(self.gets("permission_denied", line, body).await["missing"], missing, "{line} {body}");
+    }
+
+    async fn stream(&self, line: &str) -> Frames {
+        let (method, target) = line.split_once(' ').unwrap();
+        let frames = Frames::open(self.address, method, target, &self.headers()).await;
+        assert_eq!(frames.head.status, 200, "{line}");
+        frames
+    }
+
+    async fn session(&self, query: &str) -> String {
+        self.may(&format!("POST /v1/sessions?{query}"), "").await["id"].as_str().unwrap().to_owned()
+    }
+
+    pub async fn allow(&self, role: &str, rules: &[&str]) {
+        self.may(&format!("PUT /v1/auth/roles/{role}"), &json!({ "allow": rules }).to_string()).await;
+    }
+
+    async fn token(&self, name: &str, config: Value) -> Self {
+        let made = self.may(&format!("PUT /v1/auth/tokens/{name}"), &config.to_string()).await;
+        self.bearing(made["token"].as_str().unwrap())
+    }
+
+    /// A token with a role of its own name.
+    async fn with(&self, name: &str, rules: &[&str]) -> Self {
+        self.allow(name, rules).await;
+        self.token(name, json!({ "roles": [name] })).await
+    }
+
+    /// Close the cluster, and be its administrator.
+    pub async fn close(&self) -> Self {
+        self.may("POST /v1/auth/init", &json!({ "token": ADMIN }).to_string()).await;
+        self.bearing(ADMIN)
+    }
+
+    /// Until so many requests wait.
+    async fn until_parked(&self, count: usize) {
+        let line = format!("\ncoracle_parked_requests {count}\n");
+        eventually(&line, async || self.call("GET /metrics", "").await.text().contains(&line)).await;
+    }
+}
+
+async fn eventually(what: &str, is_so: impl AsyncFn() -> bool) {
+    let end = tokio::time::Instant::now() + crate::client::PATIENCE;
+    while !is_so().await {
+        assert!(tokio::time::Instant::now() < end, "never: {what}");
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+}
+
+async fn closed_with(change: impl FnOnce(&mut Config)) -> (Running, Who) {
+    let running = start(change).await;
+    let admin = Who::nobody(&running).close().await;
+    (running, admin)
+}
+
+async fn closed() -> (Running, Who) {
+    closed_with(|_| {}).await
+}

@@ -1,0 +1,82 @@
+//! The audit log.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::identity::basic;
+use super::{Who, closed_with, eventually};
+
+/// The lines of the file, once there are so many.
+async fn lines(path: &Path, count: usize) -> Vec<Value> {
+    let read = || std::fs::read_to_string(path).unwrap_or_default();
+    eventually("the lines are written", async || read().matches('\n').count() >= count).await;
+    assert!(
+        !read().contains("SECRET")
+            && !read().contains("cor_0")
+            && !read().contains(|it: char| it != '\n' && it.is_control()),
+        "{}",
+        read()
+    );
+    read().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn has_refusals_and_what_administers_and_no_secret() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit");
+    let (running, admin) = closed_with(|config| config.audit_log = Some(path.clone())).await;
+    let nobody = Who::nobody(&running);
+    admin.allow("team", &["break locks/a.*"]).await;
+    admin.may("PUT /v1/auth/users/ann", r#"{"roles":["team"],"password":"SECRET"}"#).await;
+    let ann = basic(&nobody, "ann", "SECRET");
+    admin.may("POST /v1/locks/a.x/acquire?ttl=1h", "").await;
+    ann.may("GET /v1/locks/a.x", "").await;
+    let broken = ann.may("DELETE /v1/locks/a.x?reason=stuck", "").await;
+    ann.lacks("write kv/%0A%1B%C2%9B", "PUT /v1/kv/%0a%1b%c2%9b?password=SECRET", "SECRET").await;
+    basic(&nobody, "ann", "SECRET2").gets("unauthenticated", "GET /v1/kv/\u{9b}", "").await;
+    nobody.gets("unauthenticated", "POST /v1/auth/login", r#"{"user":"SECRET","password":"ann"}"#).await;
+    let problem = nobody.gets("invalid_argument", "POST /v1/auth/login", "user=ann&password=SECRET").await;
+    assert!(!problem.to_string().contains("SECRET"), "{problem}");
+
+    let written = lines(&path, 8).await;
+    let gists: Vec<_> = written.iter().map(|it| json!([it["who"], it["what"], it["outcome"]])).collect();
+    let expected = json!([
+        ["anonymous", "POST /v1/auth/init", "done"],
+        ["token:admin", "PUT /v1/auth/roles/team", "done"],
+        ["token:admin", "PUT /v1/auth/users/ann", "done"],
+        ["user:ann", "DELETE /v1/locks/a.x?reason=stuck", "done"],
+        ["user:ann", "PUT /v1/kv/%0a%1b%c2%9b", "permission_denied"],
+        ["user:ann", "GET /v1/kv/\u{9b}", "unauthenticated"],
+        ["anonymous", "POST /v1/auth/login", "unauthenticated"],
+        ["anonymous", "POST /v1/auth/login", "invalid_argument"],
+    ]);
+    assert_eq!(json!(gists), expected);
+    assert!(written.iter().all(|it| it["from"] == "127.0.0.1"));
+    assert!(written[1]["detail"].as_str().unwrap().contains("read,break locks/a.*"));
+    assert_eq!(written[3]["revision"], broken["revision"]);
+
+    std::fs::rename(&path, folder.path().join("audit.1")).unwrap();
+    admin.may("DELETE /v1/auth/users/ann", "").await;
+    assert_eq!(lines(&path, 1).await[0]["what"], "DELETE /v1/auth/users/ann");
+    assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+}
+
+#[test]
+fn a_flood_of_refusals_is_counted_and_keeps_nothing_else_out() {
+    use coracle_host::audit::{Audit, Entry, File, REFUSALS_A_SECOND};
+    let folder = tempfile::tempdir().unwrap();
+    let (audit, path) = (Audit::default(), folder.path().join("audit"));
+    audit.write_to(File::open(&path).unwrap());
+    let (time, what) = (coracle_api::Instant::from_unix_ms(0), "x".repeat(60_000));
+    let entry = Entry { time, who: "", from: None, what: &what, detail: "", outcome: "refused", revision: 0 };
+    (0..REFUSALS_A_SECOND + 7).for_each(|_| audit.refused(&entry));
+    audit.note(&Entry { what: "", outcome: "done", ..entry });
+    let written = tokio::runtime::Runtime::new().unwrap().block_on(lines(&path, 101));
+    assert_eq!(
+        json!([written.len(), written[100]["outcome"], written[100]["left_out"]]),
+        json!([101, "done", 7])
+    );
+    assert!(std::fs::metadata(&path).unwrap().len() < 200_000);
+}

@@ -1,0 +1,118 @@
+//! What each principal may take.
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::{Who, closed, eventually};
+
+/// Two tokens of one role with these limits.
+async fn limited(admin: &Who, limits: Value) -> [Who; 2] {
+    admin
+        .may("PUT /v1/auth/roles/r", &json!({ "allow": ["admin */a.*"], "limits": limits }).to_string())
+        .await;
+    [admin.token("one", json!({ "roles": ["r"] })).await, admin.token("two", json!({ "roles": ["r"] })).await]
+}
+
+async fn reaches(who: &Who, limit: &str, line: &str) {
+    let answer = who.call(line, "").await;
+    assert_eq!((answer.status, answer.header("retry-after")), (429, Some("1")), "{line}: {}", answer.text());
+    assert_eq!(answer.json()["limit"], limit);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rate_is_each_ones_own_and_what_frees_is_taken() {
+    let (_running, admin) = closed().await;
+    let [one, two] = limited(&admin, json!({ "rate": 2 })).await;
+    let (begun, mut taken) = (Instant::now(), 1);
+    let id = one.session("ttl=1h").await;
+    let mut refused = 0;
+    while refused < 20 {
+        // A key may be called as a verb that frees is.
+        let answer = one.call("PUT /v1/kv/a./renew", "").await;
+        if answer.status == 429 {
+            assert_eq!((answer.code().as_str(), answer.header("retry-after")), ("rate_limited", Some("1")));
+            one.may(&format!("POST /v1/sessions/{id}/renew"), "").await;
+            one.may("DELETE /v1/kv/a.x", "").await;
+            refused += 1;
+        } else {
+            taken += 1;
+        }
+    }
+    assert!(f64::from(taken) <= 2.0 + 2.0 * begun.elapsed().as_secs_f64(), "{taken}");
+    two.may("PUT /v1/kv/a.x", "").await;
+    eventually("it may again", async || one.call("PUT /v1/kv/a.x", "").await.status == 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_and_waits_are_counted_while_they_last() {
+    let (_running, admin) = closed().await;
+    let [one, two] = limited(&admin, json!({ "streams": 1, "waits": 1 })).await;
+    admin.may("POST /v1/locks/a.busy/acquire?ttl=1h", "").await;
+    let first =
+        (one.stream("PUT /v1/kv/a.k?hold=true").await, one.send("GET /v1/kv/a.x?wait=10m", &[], "").await);
+    admin.until_parked(1).await;
+    for line in ["GET /v1/kv/a.x?watch=true", "POST /v1/locks/a.free/acquire?hold=true"] {
+        reaches(&one, "streams", line).await;
+    }
+    for line in [
+        "GET /v1/kv/a.x?wait=1m",
+        "GET /v1/locks/a.x?wait=1m",
+        "POST /v1/locks/a.busy/acquire?ttl=1h&wait=1m",
+    ] {
+        reaches(&one, "waits", line).await;
+    }
+    assert!(!admin.may("GET /v1/locks", "").await.to_string().contains("a.free"));
+    eventually("the line is empty", async || {
+        admin.may("GET /v1/locks/a.busy", "").await["waiters"] == json!([])
+    })
+    .await;
+    one.may("POST /v1/locks/a.free/acquire?ttl=1h&wait=1m", "").await;
+    two.stream("GET /v1/kv/a.x?watch=true").await;
+    drop(first);
+    for (line, status) in [("GET /v1/kv/a.x?watch=true", 200), ("GET /v1/kv/a.x?wait=1ms", 304)] {
+        eventually(line, async || one.send(line, &[], "").await.head().await.unwrap().status == status).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sessions_are_counted_also_those_of_a_ttl() {
+    let (_running, admin) = closed().await;
+    let [one, two] = limited(&admin, json!({ "sessions": 2 })).await;
+    let id = one.session("ttl=1h").await;
+    one.may("PUT /v1/kv/a.1?ttl=1h", "").await;
+    for line in ["POST /v1/sessions", "PUT /v1/kv/a.2?ttl=1h", "POST /v1/locks/a.x/acquire?ttl=1h"] {
+        reaches(&one, "sessions", line).await;
+    }
+    two.session("ttl=1h").await;
+    one.may(&format!("DELETE /v1/sessions/{id}"), "").await;
+    one.session("ttl=1h").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bytes_are_those_under_the_names_of_the_role() {
+    let (_running, admin) = closed().await;
+    let value = "v".repeat(4_000);
+    for line in ["PUT /v1/kv/a.before", "PUT /v1/kv/b.other", "POST /v1/queues/a.q/messages"] {
+        admin.may(line, &value).await;
+    }
+    let [one, two] = limited(&admin, json!({ "bytes": "10KB" })).await;
+    let bytes = admin.may("GET /v1/auth/roles/r", "").await["bytes"].as_u64().unwrap();
+    assert!((8_000..10_000).contains(&bytes), "{bytes}");
+    for (who, line) in [
+        (&one, "PUT /v1/kv/a.x"),
+        (&two, "POST /v1/queues/a.q/messages"),
+        (&two, "POST /v1/topics/a.t/messages"),
+    ] {
+        assert_eq!(who.gets("limit_reached", line, &value).await["limit"], "bytes");
+    }
+    // Also far beyond it, what is there can be worked off.
+    admin.may("PUT /v1/kv/a.more", &value).await;
+    let received = one.may("POST /v1/queues/a.q/receive?ttl=1m", "").await;
+    one.may(
+        &format!("POST /v1/queues/a.q/ack?receipt={}", received["items"][0]["receipt"].as_str().unwrap()),
+        "",
+    )
+    .await;
+    one.may("DELETE /v1/kv/a.more", "").await;
+    one.may("PUT /v1/kv/a.x", &value).await;
+}

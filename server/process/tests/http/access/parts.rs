@@ -1,0 +1,163 @@
+//! Calls with several parts: each needs its own right.
+
+use serde_json::{Value, json};
+
+use super::closed;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_foreign_part_at_any_place_refuses_a_transaction() {
+    let (_running, admin) = closed().await;
+    let team = admin.with("team", &["admin */a.*"]).await;
+    let session = team.session("ttl=1h").await;
+    admin.may("PUT /v1/kv/b.x", "PLANTED").await;
+    let before = admin.may("GET /v1/maintenance/hash", "").await;
+    let compares = [
+        (json!({"key": "b.x", "exists": true}), "read kv/b.x"),
+        (json!({"key": "b.x", "value": "v"}), "read kv/b.x"),
+        (json!({"held": "locks/b.x", "token": 1}), "read locks/b.x"),
+        (json!({"held": "semaphores/b.x", "token": 1}), "read semaphores/b.x"),
+        (json!({"held": "elections/b.x", "token": 1}), "read elections/b.x"),
+    ];
+    let operations = [
+        (json!({"op": "get", "key": "b.x"}), "read kv/b.x"),
+        (json!({"op": "put", "key": "b.x", "value": "v"}), "write kv/b.x"),
+        (json!({"op": "delete", "key": "b.x"}), "write kv/b.x"),
+        (json!({"op": "delete", "prefix": "b"}), "write kv/b*"),
+        (json!({"op": "release", "lock": "b.x", "session": session}), "write locks/b.x"),
+        (json!({"op": "release", "semaphore": "b.x", "session": session}), "write semaphores/b.x"),
+        (json!({"op": "release", "election": "b.x", "session": session}), "write elections/b.x"),
+        (json!({"op": "add", "counter": "b.x", "delta": 1}), "write counters/b.x"),
+        (json!({"op": "send", "queue": "b.x", "value": "v"}), "write queues/b.x"),
+        (json!({"op": "publish", "topic": "b.x", "value": "v"}), "write topics/b.x"),
+    ];
+    let put = |key| json!({"op": "put", "key": key, "value": "v"});
+    let own = json!({
+        "if": [{"key": "a.1", "exists": false}, {"key": "a.2", "exists": false}],
+        "then": [put("a.1"), put("a.2")],
+        "else": [put("a.1"), put("a.2")],
+    });
+    let lists: [(&str, &[(Value, &str)]); 3] =
+        [("if", &compares), ("then", &operations), ("else", &operations)];
+    for (list, parts) in lists {
+        for ((part, missing), place) in parts.iter().flat_map(|part| (0..3).map(move |place| (part, place))) {
+            let mut txn = own.clone();
+            txn[list].as_array_mut().unwrap().insert(place, part.clone());
+            team.lacks(missing, "POST /v1/txn", &txn.to_string()).await;
+        }
+    }
+    team.lacks("read locks/b.x", "POST /v1/txn?if_held=locks/b.x%3Btoken=1", &own.to_string()).await;
+    team.lacks("write locks/b.x", "POST /v1/locks?ttl=1m", r#"{"items":[{"name":"a.x"},{"name":"b.x"}]}"#)
+        .await;
+    assert_eq!(admin.may("GET /v1/maintenance/hash", "").await, before);
+    team.may("POST /v1/txn", &own.to_string()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_may_only_write_is_shown_nothing() {
+    let (_running, admin) = closed().await;
+    let writer = admin.with("writer", &["write kv/*", "write queues/*", "write topics/*"]).await;
+    for line in
+        ["PUT /v1/kv/k", "DELETE /v1/kv/k", "POST /v1/queues/q/messages", "POST /v1/topics/t/messages"]
+    {
+        writer.may(line, "").await;
+    }
+    for line in ["PUT /v1/kv/k?return=previous", "DELETE /v1/kv/k?return=previous", "PUT /v1/kv/k?if_match=1"]
+    {
+        writer.lacks("read kv/k", line, "").await;
+    }
+    writer.lacks("read kv/k*", "DELETE /v1/kv?prefix=k", "").await;
+    writer.lacks("read queues/q", "POST /v1/queues/q/receive", "").await;
+    writer.lacks("read topics/t", "POST /v1/topics/t/messages?expect_last_seq=0", "").await;
+
+    // Nor by what is taken from its session.
+    let session = writer.session("ttl=1h").await;
+    writer.may(&format!("PUT /v1/kv/k?session={session}"), "own").await;
+    let mut stream = writer.stream(&format!("GET /v1/sessions/{session}?watch=true")).await;
+    admin.may("PUT /v1/kv/k", "PLANTED").await;
+    writer.may(&format!("DELETE /v1/sessions/{session}"), "").await;
+    while let frame = stream.frame().await
+        && frame["events"][0]["family"] != "sessions"
+    {
+        assert!(!frame.to_string().contains("PLANTED"), "{frame}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_remembered_answer_is_not_repeated_to_who_may_read_no_more() {
+    let (_running, admin) = closed().await;
+    let team = admin.with("team", &["read,write kv/*"]).await;
+    let put = async || {
+        team.call_with("PUT /v1/kv/k?return=previous", &[("Idempotency-Key", "1")], "v").await.status
+    };
+    assert_eq!(put().await, 201);
+    admin.allow("team", &["write kv/*"]).await;
+    assert_eq!(put().await, 403);
+    admin.allow("team", &["read,write kv/*"]).await;
+    assert_eq!(put().await, 201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_queue_or_subscription_does_by_itself_needs_the_rights_of_who_sets_it_up() {
+    let (_running, admin) = closed().await;
+    let team = admin.with("team", &["admin */a.*", "configure queues/c"]).await;
+    team.lacks("write queues/b.x", "PUT /v1/queues/a.q", r#"{"dead_letter":"b.x"}"#).await;
+    team.lacks(
+        "write queues/c",
+        "PUT /v1/queues/c",
+        r#"{"kind":"barrier","barrier":{"size":1,"finalizer":{}}}"#,
+    )
+    .await;
+    team.lacks(
+        "read locks/b.x",
+        "PUT /v1/queues/a.q",
+        r#"{"kind":"barrier","barrier":{"size":1,"guard":"locks/b.x"}}"#,
+    )
+    .await;
+    team.lacks("write topics/b.x", "PUT /v1/topics/a.t/subscriptions/s", r#"{"dead_letter":"b.x"}"#).await;
+    team.lacks("write topics/b.dead", "PUT /v1/topics/a.*/subscriptions/b", "{}").await;
+    team.lacks("write queues/b.x", "POST /v1/queues/a.q/redrive?to=b.x", "").await;
+
+    // Dead letters that lie elsewhere, and some that have come from elsewhere.
+    admin.may("PUT /v1/queues/a.away", r#"{"dead_letter":"b.x"}"#).await;
+    team.lacks("read queues/b.x", "GET /v1/queues/a.away/messages?state=dead", "").await;
+    team.lacks("write queues/b.x", "POST /v1/queues/a.away/redrive", "").await;
+    admin.may("PUT /v1/queues/b.q", r#"{"dead_letter":"a.q.dead"}"#).await;
+    admin.may("POST /v1/queues/b.q/messages", "v").await;
+    let received = admin.may("POST /v1/queues/b.q/receive", "").await;
+    let receipt = received["items"][0]["receipt"].as_str().unwrap();
+    admin.may(&format!("POST /v1/queues/b.q/nack?fatal=true&receipt={receipt}"), "").await;
+    team.lacks("write queues/b.q", "POST /v1/queues/a.q/redrive", "").await;
+    team.may("POST /v1/queues/a.q/redrive?to=a.q", "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_is_consumed_without_the_right_to_publish() {
+    let (_running, admin) = closed().await;
+    let billing = admin.with("billing", &["read topics/orders", "write subscriptions/orders/billing"]).await;
+    billing.may("PUT /v1/topics/orders/subscriptions/billing", "{}").await;
+    admin.may("POST /v1/topics/orders/messages", "v").await;
+    let received = billing.may("POST /v1/topics/orders/subscriptions/billing/receive", "").await;
+    assert_eq!(received["items"][0]["value"], "v");
+    billing.lacks("write topics/orders", "POST /v1/topics/orders/messages", "v").await;
+    billing
+        .lacks("write subscriptions/orders/mail", "POST /v1/topics/orders/subscriptions/mail/receive", "")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deadlock_names_only_the_locks_that_one_may_read() {
+    let (_running, admin) = closed().await;
+    let team = admin.with("team", &["write locks/a.*"]).await;
+    let (own, first, second) =
+        (team.session("ttl=1h").await, admin.session("ttl=1h").await, admin.session("ttl=1h").await);
+    team.may(&format!("POST /v1/locks/a.1/acquire?session={own}"), "").await;
+    for (lock, session) in [("a.2", &first), ("PLANTED", &second), ("PLANTED", &first), ("a.1", &second)] {
+        admin.may(&format!("POST /v1/locks/{lock}/acquire?keep=true&session={session}"), "").await;
+    }
+    let problem =
+        team.gets("would_deadlock", &format!("POST /v1/locks/a.2/acquire?keep=true&session={own}"), "").await;
+    assert!(
+        problem["cycle"].as_array().unwrap().len() == 2 && !problem.to_string().contains("PLANTED"),
+        "{problem}"
+    );
+}

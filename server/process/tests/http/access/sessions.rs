@@ -1,0 +1,78 @@
+//! Whose a session is.
+
+use serde_json::json;
+
+use super::{Who, closed};
+use crate::server::start;
+
+const NONE: &str = "7000000000000001";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_session_of_another_is_as_one_that_has_ended() {
+    let (_running, admin) = closed().await;
+    let (ann, bob) = (admin.with("ann", &["admin */a.*"]).await, admin.with("bob", &["admin */a.*"]).await);
+    let (living, ended) = (ann.session("ttl=1h").await, ann.session("ttl=1h").await);
+    ann.may(&format!("DELETE /v1/sessions/{ended}"), "").await;
+    ann.may(&format!("POST /v1/locks/a.x/acquire?session={living}"), "").await;
+    for (line, body) in [
+        ("GET /v1/sessions/ID", ""),
+        ("GET /v1/sessions/ID?watch=true", ""),
+        ("GET /v1/sessions/ID?wait=1m", ""),
+        ("DELETE /v1/sessions/ID", ""),
+        ("POST /v1/sessions/ID/renew", ""),
+        ("POST /v1/sessions/ID/renew", r#"{"progress":{"percent":1}}"#),
+        ("POST /v1/sessions/ID/hold", ""),
+        ("PUT /v1/kv/a.x?session=ID", ""),
+        ("POST /v1/locks/a.y/acquire?session=ID", ""),
+        ("POST /v1/locks/a.x/renew?session=ID", ""),
+        ("POST /v1/queues/a.x/receive?session=ID", ""),
+        ("PUT /v1/groups/a.x/members/m?session=ID", ""),
+        ("POST /v1/txn", r#"{"if":[{"session":"ID"}]}"#),
+    ] {
+        let mut answers = Vec::new();
+        for id in [NONE, &living, &ended] {
+            let answer = bob.call(&line.replace("ID", id), &body.replace("ID", id)).await;
+            answers.push((answer.status, answer.code(), answer.json()["succeeded"].clone()));
+        }
+        assert!(answers.iter().all(|it| *it == answers[0]), "{line}: {answers:?}");
+    }
+    for verb in ["release?", "release?claim=c&", "transfer?to=7000000000000002&"] {
+        bob.gets("session_expired", &format!("POST /v1/locks/a.x/{verb}session={living}"), "").await;
+    }
+    assert_eq!(bob.may("GET /v1/sessions", "").await["items"], json!([]));
+    assert_eq!(ann.may("GET /v1/sessions", "").await["items"][0]["holds"][0]["name"], "a.x");
+    ann.gets("session_expired", &format!("GET /v1/sessions/{ended}"), "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_on_sessions_reaches_no_further_than_the_others() {
+    let (_running, admin) = closed().await;
+    let ann = admin.with("ann", &["write locks/*"]).await;
+    let bob = admin.with("bob", &["write,break sessions/token:ann", "write locks/a.*"]).await;
+    let (id, own) = (ann.session("ttl=1h").await, bob.session("ttl=1h").await);
+    ann.may(&format!("POST /v1/locks/a.x/acquire?session={id}"), "").await;
+    bob.may(&format!("GET /v1/sessions/{id}"), "").await;
+    bob.may(&format!("POST /v1/sessions/{id}/renew"), "").await;
+
+    ann.may(&format!("POST /v1/locks/PLANTED/acquire?session={id}"), "").await;
+    ann.gets("session_expired", &format!("POST /v1/locks/PLANTED/transfer?session={id}&to={own}"), "").await;
+    bob.gets("session_not_found", &format!("GET /v1/sessions/{id}"), "").await;
+    bob.gets("session_expired", &format!("POST /v1/sessions/{id}/renew"), "").await;
+    let released = bob.may(&format!("DELETE /v1/sessions/{id}"), "").await["released"].to_string();
+    assert!(released.contains("a.x") && !released.contains("PLANTED"), "{released}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_held_while_the_cluster_was_open_goes_on_with_who_may_hold_it() {
+    let running = start(|_| {}).await;
+    let nobody = Who::nobody(&running);
+    let id = nobody.session("ttl=1h").await;
+    nobody.may(&format!("POST /v1/locks/a.x/acquire?session={id}"), "").await;
+    let admin = nobody.close().await;
+    let (ann, bob) =
+        (admin.with("ann", &["write locks/a.*"]).await, admin.with("bob", &["write locks/b.*"]).await);
+    bob.gets("session_expired", &format!("POST /v1/sessions/{id}/renew"), "").await;
+    bob.gets("session_not_found", &format!("DELETE /v1/sessions/{id}"), "").await;
+    ann.may(&format!("POST /v1/sessions/{id}/renew"), "").await;
+    ann.may(&format!("POST /v1/locks/a.x/release?session={id}"), "").await;
+}

@@ -1,0 +1,150 @@
+//! A right that is taken back ends what waits and streams by it, and nothing else.
+
+use serde_json::{Value, json};
+
+use super::{Who, closed, eventually};
+use crate::client::Frames;
+use crate::server::start;
+
+const STREAMS: &[&str] = &[
+    "GET /v1/kv/a.x?watch=true",
+    "GET /v1/kv?prefix=a.&watch=true",
+    "GET /v1/locks?prefix=a.&watch=true",
+    "GET /v1/events?family=kv&prefix=a.",
+    "GET /v1/topics/a.%3E/messages?watch=true",
+    "GET /v1/queues/a.q/messages?watch=true",
+    "PUT /v1/kv/a.held?hold=true&ttl=1h",
+    "POST /v1/locks/a.free/acquire?hold=true&ttl=1h",
+    "POST /v1/queues/a.q/receive?hold=true&ttl=1h",
+    "POST /v1/topics/a.t/subscriptions/s/receive?hold=true&ttl=1h",
+];
+
+const WAITS: &[&str] = &[
+    "GET /v1/kv/a.x?wait=10m",
+    "GET /v1/locks/a.none?wait=10m",
+    "GET /v1/groups/a.g?min=9&wait=10m",
+    "GET /v1/services/a.s/pick?wait=10m",
+    "GET /v1/topics/a.t/messages?from=new&wait=10m",
+    "POST /v1/locks/a.busy/acquire?ttl=1h&wait=10m",
+    "POST /v1/queues/a.q/receive?wait=10m",
+    "POST /v1/topics/a.t/subscriptions/s/receive?wait=10m",
+    "POST /v1/latches/a.l/await?wait=10m",
+];
+
+/// The problem with which a stream ends.
+async fn end_of(mut stream: Frames) -> Value {
+    let mut last = Value::Null;
+    while let Some(line) = stream.line().await {
+        assert!(!line.contains("PLANTED"), "{line}");
+        last = serde_json::from_str(&line).unwrap();
+    }
+    assert_eq!(last["type"], "error", "{last}");
+    last["problem"].take()
+}
+
+/// Open all of them, and see them end with this code by `end`.
+async fn all_end(who: &Who, looker: &Who, code: &str, end: impl AsyncFnOnce() -> Who) {
+    looker.may("POST /v1/locks/a.busy/acquire?ttl=1h", "").await;
+    looker.may("PUT /v1/latches/a.l", r#"{"count":1}"#).await;
+    looker.may("PUT /v1/topics/a.t/subscriptions/s", "{}").await;
+    let (mut streams, mut waits) = (Vec::new(), Vec::new());
+    for line in STREAMS {
+        streams.push((line, who.stream(line).await));
+    }
+    for line in WAITS {
+        waits.push((line, who.send(line, &[], "").await));
+    }
+    looker.until_parked(WAITS.len()).await;
+    let admin = end().await;
+    for line in ["PUT /v1/kv/a.x", "POST /v1/queues/a.q/messages", "POST /v1/topics/a.t/messages"] {
+        admin.may(line, "PLANTED").await;
+    }
+    for (line, stream) in streams {
+        assert_eq!(end_of(stream).await["code"], code, "{line}");
+    }
+    for (line, mut wait) in waits {
+        assert_eq!(wait.answer(false).await.code(), code, "{line}");
+    }
+    // What waited has left its line, though nobody may ask for that any more; what is held stays for its ttl.
+    eventually("the line is empty", async || {
+        admin.may("GET /v1/locks/a.busy", "").await["waiters"] == json!([])
+    })
+    .await;
+    assert_eq!(admin.may("GET /v1/locks/a.free", "").await["holders"].as_array().unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn by_its_rule() {
+    let (_running, admin) = closed().await;
+    let team = admin.with("team", &["admin */a.*", "read kv/stays"]).await;
+    let mut stays = team.stream("GET /v1/kv/stays?watch=true&initial=false").await;
+    let end = async || {
+        admin.allow("team", &["read kv/stays"]).await;
+        admin.clone()
+    };
+    all_end(&team, &admin, "permission_denied", end).await;
+    admin.may("PUT /v1/kv/stays", "v").await;
+    assert_eq!([&stays.news().await["type"], &stays.news().await["type"]], ["synced", "change"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn by_its_token() {
+    let (_running, admin) = closed().await;
+    let team = admin.with("team", &["admin */a.*"]).await;
+    let end = async || {
+        admin.may("DELETE /v1/auth/tokens/team", "").await;
+        admin.clone()
+    };
+    all_end(&team, &admin, "unauthenticated", end).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn by_closing_the_cluster() {
+    let running = start(|_| {}).await;
+    let nobody = Who::nobody(&running);
+    let early = nobody.with("early", &["read kv/stays"]).await;
+    let mut stays = early.stream("GET /v1/kv/stays?watch=true&initial=false").await;
+    let beyond = early.stream("GET /v1/kv/other?watch=true").await;
+    all_end(&nobody, &nobody, "unauthenticated", async || nobody.close().await).await;
+    assert_eq!(end_of(beyond).await["missing"], "read kv/other");
+    nobody.bearing(super::ADMIN).may("PUT /v1/kv/stays", "v").await;
+    assert_eq!([&stays.news().await["type"], &stays.news().await["type"]], ["synced", "change"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn by_the_end_of_its_token_though_nothing_happens() {
+    let (_running, admin) = closed().await;
+    // A loaded machine may be late for one that is short.
+    for ttl in [1, 4, 16] {
+        let short =
+            admin.token(&ttl.to_string(), json!({ "roles": ["admin"], "ttl": format!("{ttl}s") })).await;
+        let stream =
+            Frames::open(short.address, "GET", "/v1/kv/k?watch=true&heartbeat=10m", &short.headers()).await;
+        if stream.head.status == 200 {
+            return assert_eq!(end_of(stream).await["code"], "unauthenticated");
+        }
+    }
+    panic!("no stream was opened in time");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_holds_what_it_may_not_is_renewed_no_more_and_can_be_closed() {
+    let (_running, admin) = closed().await;
+    let team = admin.with("team", &["write locks/*", "write services/*"]).await;
+    let id = team.session("ttl=1h").await;
+    for lock in ["kept", "lost"] {
+        team.may(&format!("POST /v1/locks/{lock}/acquire?session={id}"), "").await;
+    }
+    team.may(&format!("PUT /v1/services/s/instances/i?session={id}"), r#"{"address":"10.0.0.1","port":1}"#)
+        .await;
+    let stream = team.stream(&format!("POST /v1/sessions/{id}/hold")).await;
+    admin.allow("team", &["write locks/kept", "write services/*"]).await;
+    assert_eq!(end_of(stream).await["missing"], "write locks/lost");
+    for line in [format!("POST /v1/sessions/{id}/renew"), format!("POST /v1/locks/kept/renew?session={id}")] {
+        team.lacks("write locks/lost", &line, "").await;
+    }
+    team.gets("permission_denied", "POST /v1/services/s/instances/i/renew", "").await;
+    assert_eq!(admin.may("GET /v1/locks/lost", "").await["holders"][0]["session"], *id);
+    team.may(&format!("DELETE /v1/sessions/{id}"), "").await;
+    assert_eq!(admin.may("GET /v1/locks", "").await["items"], json!([]));
+}
