@@ -1,6 +1,6 @@
 //! ⑤ What each operation of each recipe needs of the one who asks: one table, exhaustive on purpose.
 //!
-//! An answer shows its object, so a change needs `read` beside its verb. Only who sends or publishes is shown nothing.
+//! An answer shows its object, so a change needs `read` beside its verb. Only who sends or publishes is shown no message.
 
 use coracle_store::access::{Judge, Names, Need, Use, Verb};
 use coracle_store::{Attach, Family, Key, Principal, Refusal as StoreRefusal, SessionId, View};
@@ -157,6 +157,10 @@ impl Within<'_> {
     fn queue(self, operation: &queue::Operation) -> Verdict {
         use queue::Operation as It;
         match operation {
+            // An item that is there by this id moves to the session, and goes with it.
+            It::Send(it) if it.attach != Attach::None && it.messages.iter().any(|it| it.item.is_some()) => {
+                self.takes(&it.queue, &it.attach)
+            }
             It::Send(it) => {
                 self.only(Verb::Write, &it.queue)?;
                 self.judge.attach(&it.attach)
@@ -203,7 +207,12 @@ impl Within<'_> {
             It::Configure(name, _) => self.may(Verb::Configure, name),
             It::Delete(name) => self.may(Verb::Purge, name),
             It::Subscribe(name, settings, _) => {
-                self.consumes(name)?;
+                // Whoever makes sure of it at each start must not undo what was set.
+                let is_other =
+                    topic::subscription(self.judge.view, name).is_some_and(|it| it.settings != *settings);
+                self.subscribed(Verb::Configure, name).or_else(|denied| {
+                    if is_other { Err(denied) } else { self.subscribed(Verb::Write, name) }
+                })?;
                 match &settings.dead_letter {
                     Some(dead) => self.only(Verb::Write, dead),
                     // That one is named after the subscription, as its maker likes.
@@ -214,18 +223,18 @@ impl Within<'_> {
                 }
             }
             It::Receive(it) => {
-                self.consumes(&it.from)?;
+                self.subscribed(Verb::Write, &it.from)?;
                 self.judge.attach(&it.attach)
             }
-            It::Unsubscribe(name) | It::Settle(name, ..) | It::Seek(name, _) | It::Ack(name, _) => {
-                self.consumes(name)
-            }
+            It::Settle(name, ..) | It::Ack(name, _) => self.subscribed(Verb::Write, name),
+            It::Seek(name, _) => self.subscribed(Verb::Configure, name),
+            It::Unsubscribe(name) => self.subscribed(Verb::Purge, name),
         }
     }
 
-    fn consumes(self, name: &topic::Name) -> Verdict {
+    fn subscribed(self, verb: Verb, name: &topic::Name) -> Verdict {
         self.only(Verb::Read, &name.subject)?;
-        self.judge.need(Verb::Write.on(subscription(&name.subject, &name.name)))
+        self.judge.need(verb.on(subscription(&name.subject, &name.name)))
     }
 
     fn service(self, operation: &service::Operation) -> Verdict {

@@ -94,6 +94,7 @@ pub async fn renew(
     after: Revision,
 ) -> Result<Renewed, Fault> {
     let (id, received, deadline) = (update.id, caller.received, caller.deadline);
+    let who = caller.principal.clone();
     // A bare renewal does not go through the log and is idempotent by itself; a guard is judged there, before it counts.
     let guarded = !caller.guards.is_empty();
     let says = update.progress.is_some() || update.meta.is_some();
@@ -130,7 +131,7 @@ pub async fn renew(
         valid_for,
         holds: attached::holds(store.view(), id),
         is_stalled: store.session(id).is_some_and(|session| session.stalled.is_some()),
-        lost: attached::lost(store, id, after),
+        lost: attached::lost(store, &who, id, after),
     }))
 }
 

@@ -21,7 +21,7 @@ use crate::door::exit::Noted;
 use crate::forms::holds::{self, Opening};
 use crate::forms::list::Listing;
 use crate::forms::watch;
-use crate::say::problem::{Answer, bad_body, bad_query, too_large};
+use crate::say::problem::{Answer, Refused, bad_body, bad_query, too_large};
 use crate::say::{former, frame, respond, wire};
 
 /// Where the id is in `/v1/sessions/{id}`.
@@ -166,11 +166,13 @@ pub async fn close(mut call: Call) -> Answer {
     let caller = call.changes().await?;
     let is_foreign = |it: &Session| it.owner.is_known() && it.owner != call.pass.principal;
     let is_foreign = call.edge.finds(|view| view.session(id).is_some_and(|it| is_foreign(&it)));
-    let Done { revision, replayed, outcome } = app::close(&call.edge, caller, id).await?;
-    let sight = call.pass.sight();
-    let released = outcome.into_iter().filter(|it| sight.object(it)).map(body::released).collect();
-    let body = api::SessionClosed { released, revision: revision.0 };
-    let mut response = respond::replayed(respond::json(StatusCode::OK, revision, &body), replayed);
+    let answer = app::close(&call.edge, caller, id).await.map(|Done { revision, replayed, outcome }| {
+        let sight = call.pass.sight();
+        let released = outcome.into_iter().filter(|it| sight.object(it)).map(body::released).collect();
+        let body = api::SessionClosed { released, revision: revision.0 };
+        respond::replayed(respond::json(StatusCode::OK, revision, &body), replayed)
+    });
+    let mut response = answer.unwrap_or_else(|fault| Refused::from(fault).into_response());
     if is_foreign {
         response.extensions_mut().insert(Noted("the session of another".to_owned(), None));
     }

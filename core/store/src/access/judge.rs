@@ -175,7 +175,8 @@ impl Judge<'_> {
     fn operation(self, operation: &Operation) -> Verdict {
         match operation {
             Operation::Put(put) => {
-                self.write(&put.key, put.return_previous || put.precondition != Precondition::None)?;
+                let shows = put.return_previous || put.precondition != Precondition::None;
+                self.write(&put.key, shows || put.attach == Attach::Keep)?;
                 self.attach(&put.attach)
             }
             Operation::Append(append) => {

@@ -41,7 +41,7 @@ impl Tallies {
         match role.filter(|role| role.limits.bytes.is_some()) {
             Some(role) => {
                 let written = role.rules.iter().filter(|rule| rule.allows(Verb::Write));
-                let spans = Spans::of(written.flat_map(Rule::spread).map(stored));
+                let spans = Spans::of(written.flat_map(Rule::spread).flat_map(stored));
                 let same = before.filter(|before| before.spans.0 == spans.0);
                 let tally = same.unwrap_or_else(|| Tally { bytes: count(&spans, keys), spans });
                 let (Ok(place) | Err(place)) = self.place(name);
@@ -72,11 +72,14 @@ impl Tallies {
     }
 }
 
-/// The keys of objects by these names: those of a recipe begin with the name and a zero.
-fn stored(names: Names) -> Names {
+/// The keys of objects by these names: those of a recipe begin with the name and a zero. What an object gives up lies
+/// beside it, and stays its own.
+fn stored(names: Names) -> Vec<Names> {
     match names {
-        Names::One(key) if key.family() != Family::KV => Names::Prefix(key.within(&[&[0]])),
-        names => names,
+        Names::One(key) if key.family() != Family::KV => {
+            [&b"\0"[..], b".dead\0"].map(|end| Names::Prefix(key.within(&[end]))).into()
+        }
+        names => vec![names],
     }
 }
 

@@ -135,6 +135,13 @@ impl Pass {
         Ok(())
     }
 
+    /// The call keeps alive a session that it was allowed to use: the pass is good only as long as it may be renewed.
+    pub fn keeps(&self, session: SessionId) {
+        if let Some(known) = &self.known {
+            known.granted().wants.push(Want::Session(session, Use::Renew));
+        }
+    }
+
     async fn insist(&self, app: &App, known: &Known, want: &Want) -> Result<(), Fault> {
         self.confirm(app).await?;
         let rights = known.granted().rights.clone();
@@ -177,10 +184,15 @@ impl Pass {
                 return if store.policy().is_closed() { Err(ended) } else { Ok(()) };
             };
             let mut granted = known.granted();
-            if !Arc::ptr_eq(rights, &granted.rights) {
-                granted.wants.iter().try_for_each(|want| self.judge(store, rights, want))?;
-                granted.rights = rights.clone();
+            if Arc::ptr_eq(rights, &granted.rights) {
+                // What another does with its session was not judged by these rights.
+                let is_foreign = |want: &&Want| {
+                    matches!(want, Want::Session(id, _) if store.session(*id).is_some_and(|it| it.owner != self.principal))
+                };
+                return granted.wants.iter().filter(is_foreign).try_for_each(|want| self.judge(store, rights, want));
             }
+            granted.wants.iter().try_for_each(|want| self.judge(store, rights, want))?;
+            granted.rights = rights.clone();
             Ok(())
         })
     }
@@ -224,11 +236,15 @@ fn ended(store: &Store, id: SessionId) -> Option<Session> {
 }
 
 impl App {
-    /// Whether somebody may keep alive all that hangs on a session, whosever that is.
+    /// Whether somebody may renew a session by something that hangs on it: if it and the owner may hold all of that.
     pub(crate) fn may_keep(&self, who: &Principal, session: SessionId) -> bool {
         self.node.read(|store| {
-            let rights = store.policy().rights(who, store.now());
-            rights.is_some_and(|it| it.is_admin() || store.judge(who, it).holds(session, false).is_ok())
+            let may = |who: &Principal| {
+                let rights = store.policy().rights(who, store.now());
+                rights.is_some_and(|it| it.is_admin() || store.judge(who, it).holds(session, false).is_ok())
+            };
+            let owner = store.session(session).map(|it| &it.owner).filter(|it| it.is_known() && *it != who);
+            may(who) && owner.is_none_or(may)
         })
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use coracle_recipes::{self as recipes, Described, Recipes};
 use coracle_store::access::{Judge, Names, Rights, Use, Verb};
-use coracle_store::{Event, Family, Key, Principal, Session, View};
+use coracle_store::{Event, Family, Key, Principal, Session, Store, View};
 
 use crate::App;
 
@@ -21,10 +21,14 @@ impl Sight {
         Self { who, rights: rights.filter(|rights| !rights.is_admin()) }
     }
 
+    pub(crate) fn of(store: &Store, who: &Principal) -> Self {
+        Self::new(who.clone(), Some(store.policy().rights(who, store.now()).cloned().unwrap_or_default()))
+    }
+
     /// Of whoever reaches a port that asks for no name: everything in an open cluster, nothing in a closed one.
     #[must_use]
     pub fn of_strangers(app: &App) -> Self {
-        Self::new(Principal::stranger(None), app.is_closed().then(Arc::default))
+        app.node.read(|store| Self::of(store, &Principal::stranger(None)))
     }
 
     #[must_use]

@@ -175,6 +175,9 @@ impl List<'_> {
         let (mut start, mut end) = (self.keys.start().to_vec(), self.keys.end_name());
         if let Some(last) = self.after {
             self.skip(last, &mut start, &mut end);
+            // Anybody can make a cursor: it never leads out of the keys that were asked for, and allowed.
+            start = start.max(self.keys.start().to_vec());
+            end = end.into_iter().chain(self.keys.end_name()).min();
         }
         let mut rows = Vec::new();
         while end.as_ref().is_none_or(|end| *end > start) {
@@ -215,7 +218,7 @@ impl List<'_> {
             Keys::Prefix(prefix) => prefix.len(),
             Keys::Range(..) => 0,
         };
-        let found = name[from..].windows(delimiter.len()).position(|window| window == delimiter)?;
+        let found = name.get(from..)?.windows(delimiter.len()).position(|window| window == delimiter)?;
         Some(&name[..from + found + delimiter.len()])
     }
 

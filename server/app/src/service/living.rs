@@ -27,7 +27,7 @@ pub async fn renew(app: &App, caller: Caller, named: &Named, news: News) -> Resu
     let (found, early) = tokio::join!(app.node.unless_cut_off(find(app, named, deadline)), early);
     let (mut instance, mut revision) = found?;
     if instance.session().is_some_and(|it| !app.may_keep(&caller.principal, it)) {
-        let detail = "the session of the instance holds more than the caller may keep alive";
+        let detail = "the session of the instance holds more than its owner or the caller may have";
         return Err(Fault::new(coracle_api::Code::PermissionDenied, detail));
     }
     if !caller.guards.is_empty() || says(&instance, &news) {

@@ -1,9 +1,10 @@
 //! What hangs on a session, of all families, and what was taken from it. The recipes tell; nothing here knows them.
 
 use coracle_recipes::{self as recipes, Described, Walk, lock, lock::Mode};
-use coracle_store::{Cause, Event, Family, Key, Revision, SessionId, Store, View};
+use coracle_store::{Cause, Event, Family, Key, Principal, Revision, SessionId, Store, View};
 
 use crate::App;
+use crate::access::Sight;
 use crate::refusal::key_text;
 
 /// Registrations anybody may remove, without a word to the session: that they are gone is news to it.
@@ -135,9 +136,14 @@ fn described(view: View<'_>, key: &Key) -> Option<Described> {
     recipes::describe(&Event { key: key.clone(), record, previous: None, cause: Cause::Command })
 }
 
-pub fn lost(store: &Store, id: SessionId, after: Revision) -> Lost {
+/// As far as `who` may know of it: its owner of all.
+pub fn lost(store: &Store, who: &Principal, id: SessionId, after: Revision) -> Lost {
     let mut items: Vec<Taken> =
         store.left(id, after).filter_map(|(revision, event)| taken(revision, event)).collect();
+    if store.policy().is_closed() && store.session(id).is_none_or(|session| session.owner != *who) {
+        let sight = Sight::of(store, who);
+        items.retain(|taken| sight.object(&taken.what));
+    }
     items.sort_by_key(|taken| taken.revision);
     Lost { after: after.max(store.compact_revision()), revision: store.revision(), items }
 }

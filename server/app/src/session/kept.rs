@@ -48,7 +48,7 @@ impl Held for Kept {
             holding.app.catch_up(self.seen).await?;
         }
         let (session, seen) = (holding.session, self.seen);
-        let lost = holding.app.node.read(|store| lost(store, session, seen));
+        let lost = holding.app.node.read(|store| lost(store, &holding.caller.principal, session, seen));
         self.seen = lost.revision;
         for taken in lost.items {
             holding.send(Frame::Own(taken));

@@ -123,7 +123,21 @@ impl Exit {
 }
 
 /// Parameters that say what a call is about.
-const SHOWN: [&str; 8] = ["key", "prefix", "start", "end", "family", "reason", "revision", "keep"];
+const SHOWN: &[&str] = &[
+    "key",
+    "prefix",
+    "start",
+    "end",
+    "all",
+    "family",
+    "reason",
+    "revision",
+    "keep",
+    "in_flight",
+    "items",
+    "to",
+    "replace",
+];
 
 impl Drop for Exit {
     fn drop(&mut self) {

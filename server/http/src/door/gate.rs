@@ -85,10 +85,10 @@ fn wants(call: &Call, way: &Way) -> Answer<[Option<Want>; 3]> {
             (Some(verb.on(names.clone())), (verb != Verb::Read).then(|| Verb::Read.on(names)))
         }
         Access::Send(family) => (Some(Verb::Write.on(names(call, way, family)?)), None),
-        Access::Subscription => {
+        Access::Subscription(verb) => {
             let it = topics::subscriptions::name(call)?;
             let read = Verb::Read.on(rights::object(topic::FAMILY, &it.subject));
-            (Some(read), Some(Verb::Write.on(rights::subscription(&it.subject, &it.name))))
+            (Some(read), verb.map(|verb| verb.on(rights::subscription(&it.subject, &it.name))))
         }
         Access::Session(how) => {
             return Ok([call.name(NAME)?.parse().ok().map(|id| Want::Session(id, how)), None, None]);

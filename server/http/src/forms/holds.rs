@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coracle_api::{self as api, HoldFrame};
 use coracle_app::Admitted;
-use coracle_app::access::Counted;
+use coracle_app::access::{Counted, Pass};
 use coracle_app::claim::Standing;
 use coracle_app::hold::{Frame, Held, Hold, Stream};
 use coracle_store::{Revision, SessionId};
@@ -29,6 +29,7 @@ pub struct Opening {
 pub struct Reader {
     sse: bool,
     link: Weak<Link>,
+    pass: Pass,
     idle_timeout: Duration,
 }
 
@@ -36,7 +37,12 @@ pub struct Reader {
 pub fn opening(call: &mut Call, hold: Hold) -> Answer<Opening> {
     let format = call.format(&[("ndjson", Format::Ndjson), ("sse", Format::Sse)])?;
     let idle_timeout = call.edge.config.idle_timeout.as_duration();
-    let reader = Reader { sse: format == Some(Format::Sse), link: call.peer.link.clone(), idle_timeout };
+    let reader = Reader {
+        sse: format == Some(Format::Sse),
+        link: call.peer.link.clone(),
+        pass: call.pass.clone(),
+        idle_timeout,
+    };
     call.pass.count(&call.edge, Counted::Stream)?;
     Ok(Opening { hold, reader, place: call.edge.open_stream()? })
 }
@@ -60,9 +66,10 @@ pub fn response<H: Held>(
     mut stream: Stream<H>,
     own: impl Fn(&mut Frames, H::News) + Send + Copy + 'static,
 ) -> Response {
-    let Reader { sse, link, idle_timeout } = reader;
+    let Reader { sse, link, pass, idle_timeout } = reader;
     stream.set_listener(Presence::holding(link, stream.ttl().as_duration(), idle_timeout));
     let session = stream.session();
+    pass.keeps(session);
     let frames =
         futures::stream::unfold((stream, Frames::new(sse)), move |(mut stream, mut frames)| async move {
             while frames.is_empty() {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use coracle_api::{HoldFrame, Span, queue as wire};
 use coracle_app::Done;
+use coracle_app::access::Counted;
 use coracle_app::queue::{self as app, Awaited, HeldOrNot, Released, SentOne};
 use coracle_recipes::queue::{BATCH, HEADERS, Header, Message, Own, Receipt, Send, Sent};
 use coracle_store::{Attach, Millis, Value, limits};
@@ -75,6 +76,8 @@ pub async fn send(mut call: Call) -> Answer {
         });
     }
     if let Some(wait) = wait {
+        // Before the item is in: it would stay.
+        call.pass.count(&call.edge, Counted::Wait)?;
         let soon = Box::pin(app::send_and_wait(&call.edge, caller, wait, wanted)).await?;
         return Ok(respond::soon(soon, move |done| awaited(&name, &done)));
     }

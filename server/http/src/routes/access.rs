@@ -19,7 +19,8 @@ pub enum Access {
     Object(Verb, Family),
     /// Only `write` on it.
     Send(Family),
-    Subscription,
+    /// `read` of the topic and this on the subscription; which one it takes to set that up, the log knows.
+    Subscription(Option<Verb>),
     Session(Use),
     Cluster(Verb),
     Admin,
@@ -59,7 +60,10 @@ impl Access {
             // Whether `open` writes or configures is in its parameters, and a redrive is of other queues.
             ("GET", ..) | (_, _, [_, "await" | "redrive"]) | (_, "queues", [_, "open"]) => Verb::Read,
             ("POST", _, [_, "messages"]) => return Self::Send(family),
-            (_, _, [_, "subscriptions", ..]) => return Self::Subscription,
+            ("PUT", _, [_, "subscriptions", _]) => return Self::Subscription(None),
+            ("DELETE", _, [_, "subscriptions", _]) => return Self::Subscription(Some(Verb::Purge)),
+            (_, _, [_, "subscriptions", _, "seek"]) => return Self::Subscription(Some(Verb::Configure)),
+            (_, _, [_, "subscriptions", ..]) => return Self::Subscription(Some(Verb::Write)),
             ("DELETE", "locks" | "semaphores", [_]) | (_, _, [_, "break"]) => Verb::Break,
             ("PUT", "counters", _) => Verb::Write,
             ("PUT", _, [_]) | ("DELETE", "services", [_]) | (_, "queues", [_, "close"]) => Verb::Configure,
@@ -78,7 +82,10 @@ impl Access {
             Self::Known => "to be known, and the right to each key or object that it names".into(),
             Self::Object(verb, family) => format!("{} {}/NAME", word(verb), recipes::word(family)),
             Self::Send(family) => format!("write {}/NAME", recipes::word(family)),
-            Self::Subscription => "read topics/TOPIC, write subscriptions/TOPIC/NAME".into(),
+            Self::Subscription(verb) => {
+                let verb = verb.map_or_else(|| "write (to change one: configure)".into(), word);
+                format!("read topics/TOPIC, {verb} subscriptions/TOPIC/NAME")
+            }
             Self::Session(how) => {
                 format!(
                     "to own the session, or {} sessions/OWNER",

@@ -46,7 +46,7 @@ impl Way {
     /// What gives resources back or keeps them alive is always taken, and so is what operators look at.
     pub fn frees(&self) -> bool {
         self.method == Method::DELETE
-            || ["/renew", "/release", "/resign", "/leave", "/ack", "/nack", "/logout"]
+            || ["/renew", "/hold", "/purge", "/release", "/resign", "/leave", "/ack", "/nack", "/logout"]
                 .iter()
                 .any(|it| self.route.ends_with(it))
             || matches!(self.route, "/" | "/livez" | "/readyz" | "/metrics" | "/version" | "/v1/cluster")
@@ -57,8 +57,11 @@ impl Way {
         match self.access {
             Access::Admin => !self.method.is_safe() || self.route == "/v1/snapshot",
             Access::Password | Access::Cluster(Verb::Configure) => true,
-            Access::Object(Verb::Break | Verb::Purge | Verb::Configure, _) => app.config.audit_log.is_some(),
-            _ => false,
+            Access::Object(Verb::Break | Verb::Purge | Verb::Configure, _)
+            | Access::Subscription(None | Some(Verb::Purge | Verb::Configure)) => {
+                app.config.audit_log.is_some()
+            }
+            _ => app.config.audit_log.is_some() && self.route == "/v1/queues/{name}/open",
         }
     }
 }

@@ -116,3 +116,18 @@ async fn bytes_are_those_under_the_names_of_the_role() {
     one.may("DELETE /v1/kv/a.more", "").await;
     one.may("PUT /v1/kv/a.x", &value).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_count_for_the_queue_that_they_died_in() {
+    let (_running, admin) = closed().await;
+    admin
+        .may("PUT /v1/auth/roles/r", r#"{"allow":["read,write queues/jobs"],"limits":{"bytes":6000}}"#)
+        .await;
+    let (worker, value) = (admin.token("worker", json!({ "roles": ["r"] })).await, "v".repeat(4_000));
+    worker.may("POST /v1/queues/jobs/messages", &value).await;
+    let receipt = worker.may("POST /v1/queues/jobs/receive", "").await["items"][0]["receipt"].take();
+    worker
+        .may(&format!("POST /v1/queues/jobs/nack?fatal=true&receipt={}", receipt.as_str().unwrap()), "")
+        .await;
+    worker.gets("limit_reached", "POST /v1/queues/jobs/messages", &value).await;
+}

@@ -1,5 +1,7 @@
 //! Calls with several parts: each needs its own right.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
 use super::closed;
@@ -61,8 +63,12 @@ async fn who_may_only_write_is_shown_nothing() {
     {
         writer.may(line, "").await;
     }
-    for line in ["PUT /v1/kv/k?return=previous", "DELETE /v1/kv/k?return=previous", "PUT /v1/kv/k?if_match=1"]
-    {
+    for line in [
+        "PUT /v1/kv/k?return=previous",
+        "DELETE /v1/kv/k?return=previous",
+        "PUT /v1/kv/k?if_match=1",
+        "PUT /v1/kv/k?keep_session=true",
+    ] {
         writer.lacks("read kv/k", line, "").await;
     }
     writer.lacks("read kv/k*", "DELETE /v1/kv?prefix=k", "").await;
@@ -138,6 +144,12 @@ async fn a_subscription_is_consumed_without_the_right_to_publish() {
     admin.may("POST /v1/topics/orders/messages", "v").await;
     let received = billing.may("POST /v1/topics/orders/subscriptions/billing/receive", "").await;
     assert_eq!(received["items"][0]["value"], "v");
+    admin.may("PUT /v1/topics/orders/subscriptions/billing", r#"{"max_deliveries":2}"#).await;
+    billing.may("PUT /v1/topics/orders/subscriptions/billing?merge=true", "{}").await;
+    for (verb, line) in [("configure", "PUT S"), ("configure", "POST S/seek?to=new"), ("purge", "DELETE S")] {
+        let line = line.replace(" S", " /v1/topics/orders/subscriptions/billing");
+        billing.lacks(&format!("{verb} subscriptions/orders/billing"), &line, "{}").await;
+    }
     billing.lacks("write topics/orders", "POST /v1/topics/orders/messages", "v").await;
     billing
         .lacks("write subscriptions/orders/mail", "POST /v1/topics/orders/subscriptions/mail/receive", "")
@@ -160,4 +172,41 @@ async fn a_deadlock_names_only_the_locks_that_one_may_read() {
         problem["cycle"].as_array().unwrap().len() == 2 && !problem.to_string().contains("PLANTED"),
         "{problem}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cursor_never_leads_out_of_its_list() {
+    let (_running, admin) = closed().await;
+    for key in ["a/PLANTED", "m/1", "m/2", "z/PLANTED"] {
+        admin.may(&format!("PUT /v1/kv/{key}"), "v").await;
+    }
+    let team = admin.with("team", &["read kv/m/*"]).await;
+    for (more, last) in [
+        ("", &b""[..]),
+        ("&delimiter=/", b""),
+        ("&order=desc", b"\xff"),
+        ("&order=desc&delimiter=/", b"\xff"),
+    ] {
+        let line = format!("GET /v1/kv?prefix=m/{more}");
+        let page = team.may(&format!("{line}&limit=1"), "").await;
+        let mut cursor = URL_SAFE_NO_PAD.decode(page["next_cursor"].as_str().unwrap()).unwrap();
+        // Format, revision and list; the last name; a checksum.
+        cursor.splice(17.., last.iter().copied());
+        cursor.extend_from_slice(&xxhash_rust::xxh3::xxh3_64(&cursor).to_be_bytes()[..4]);
+        let page =
+            team.may(&format!("{line}&cursor={}", URL_SAFE_NO_PAD.encode(cursor)), "").await.to_string();
+        assert!(
+            page.contains("m/1") && !page.contains("PLANTED") && !page.contains("a/") && !page.contains("z/"),
+            "{page}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_only_sends_cannot_take_the_item_of_another_along() {
+    let (_running, admin) = closed().await;
+    admin.may("PUT /v1/queues/q", r#"{"kind":"barrier","barrier":{"size":2}}"#).await;
+    let sender = admin.with("sender", &["write queues/q"]).await;
+    sender.may("POST /v1/queues/q/messages?id=north", "v").await;
+    sender.lacks("read queues/q", "POST /v1/queues/q/messages?id=north&ttl=5s", "v").await;
 }

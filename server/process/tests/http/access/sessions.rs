@@ -76,3 +76,20 @@ async fn what_was_held_while_the_cluster_was_open_goes_on_with_who_may_hold_it()
     ann.may(&format!("POST /v1/sessions/{id}/renew"), "").await;
     ann.may(&format!("POST /v1/locks/a.x/release?session={id}"), "").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_waits_for_the_session_of_another_is_not_told_what_that_takes_or_loses() {
+    let (_running, admin) = closed().await;
+    let (ann, monitor) =
+        (admin.with("ann", &["write locks/*"]).await, admin.with("monitor", &["write sessions/*"]).await);
+    let id = ann.session("ttl=1h").await;
+    let mut wait = monitor.send(&format!("GET /v1/sessions/{id}?wait=10m"), &[], "").await;
+    admin.until_parked(1).await;
+    ann.may(&format!("POST /v1/locks/PLANTED/acquire?session={id}"), "").await;
+    assert_eq!(wait.answer(false).await.code(), "session_not_found");
+    admin.may("DELETE /v1/locks/PLANTED", "").await;
+    for (who, is_told) in [(ann, true), (monitor, false)] {
+        let renewed = who.may(&format!("POST /v1/sessions/{id}/renew"), "").await;
+        assert_eq!(renewed.to_string().contains("PLANTED"), is_told, "{renewed}");
+    }
+}

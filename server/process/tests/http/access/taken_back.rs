@@ -148,3 +148,34 @@ async fn a_session_that_holds_what_it_may_not_is_renewed_no_more_and_can_be_clos
     team.may(&format!("DELETE /v1/sessions/{id}"), "").await;
     assert_eq!(admin.may("GET /v1/locks", "").await["items"], json!([]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_stream_keeps_alive_what_hangs_on_its_session_without_a_right() {
+    let (_running, admin) = closed().await;
+    let team = admin.with("team", &["write locks/*"]).await;
+    let mut streams = Vec::new();
+    for (n, line) in ["POST /v1/sessions?hold=true&ttl=1h", "POST /v1/locks/kept/acquire?hold=true&ttl=1h"]
+        .iter()
+        .enumerate()
+    {
+        let mut stream = team.stream(line).await;
+        let id = stream.frame().await["session"].take();
+        team.may(&format!("POST /v1/locks/lost{n}/acquire?session={}", id.as_str().unwrap()), "").await;
+        streams.push(stream);
+    }
+    admin.allow("team", &["write locks/kept"]).await;
+    for (n, stream) in streams.into_iter().enumerate() {
+        assert_eq!(end_of(stream).await["missing"], format!("write locks/lost{n}"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nor_does_another_by_an_instance() {
+    let (_running, admin) = closed().await;
+    let (ann, bob) =
+        (admin.with("ann", &["write services/s"]).await, admin.with("bob", &["write services/s"]).await);
+    ann.may("PUT /v1/services/s/instances/i?ttl=1h", r#"{"address":"10.0.0.1","port":1}"#).await;
+    bob.may("POST /v1/services/s/instances/i/renew", "").await;
+    admin.allow("ann", &[]).await;
+    bob.gets("permission_denied", "POST /v1/services/s/instances/i/renew", "").await;
+}
