@@ -217,14 +217,22 @@ impl Inner {
             | Operation::OpenSession(_)
             | Operation::UpdateSession(_) => false,
         };
-        match command.action {
+        let action = match command.action {
+            Action::Proven(_, action) => *action,
+            action => action,
+        };
+        match action {
             // Access too: who is to make room must get in, and who takes it must be got out.
             Action::Expire(_)
             | Action::Compact(_)
             | Action::Advance
             | Action::TakeBack(_)
             | Action::Access(_) => true,
-            Action::Doubt(..) | Action::Configure(_) | Action::Raise(_) | Action::Transaction(_) => false,
+            Action::Doubt(..)
+            | Action::Configure(_)
+            | Action::Raise(_)
+            | Action::Transaction(_)
+            | Action::Proven(..) => false,
             // With a key it is how a repeated receive takes its messages over.
             Action::Noop => command.idempotency.is_some(),
             Action::One(operation) => drains(operation),

@@ -19,7 +19,7 @@ use crate::record::{Cause, Event};
 
 pub use change::{Change, LOGINS};
 pub use judge::{Judge, Use};
-pub use policy::{Bearer, Policy};
+pub use policy::{Bearer, NEVER, Policy};
 pub use rights::Rights;
 pub use rule::{Names, Need, Rule, Verb, Verbs};
 
@@ -93,6 +93,16 @@ pub struct Token {
     pub made: Timestamp,
     #[n(4)]
     pub expires: Option<Timestamp>,
+}
+
+/// What has proven a principal, other than a certificate. What is asked by it is refused once it has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Basis {
+    #[n(0)]
+    Token(#[n(0)] Digest),
+    /// The password with this salt.
+    #[n(1)]
+    Password(#[n(0)] ByteArray<16>),
 }
 
 /// What lies in the family: the first byte of a name.

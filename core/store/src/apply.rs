@@ -71,12 +71,18 @@ fn judged(
     program: &dyn Program,
     who: &Principal,
     guards: &mut [Condition],
-    mut action: Action,
+    action: Action,
 ) -> Result<Action, Refusal> {
-    match action {
+    let (basis, mut action) = match action {
         Action::TakeBack(action) if state.level >= Level::SIX => return Ok(*action),
-        _ if !state.policy.is_closed() => return Ok(action),
-        _ => {}
+        Action::Proven(basis, action) if state.level >= Level::SIX => (Some(basis), *action),
+        action => (None, action),
+    };
+    if !state.policy.is_closed() {
+        return Ok(action);
+    }
+    if basis.is_some_and(|basis| state.policy.proves(&basis, who).is_none_or(|end| end <= state.now)) {
+        return Err(Denial::Stranger.into());
     }
     let rights = state.policy.rights(who, state.now).ok_or(Denial::Stranger)?;
     if !rights.is_admin() {
@@ -179,9 +185,11 @@ impl Entry<'_> {
                 Ok(Outcome::None)
             }
             // Below its level it is what it is to a build that does not know it.
-            Action::Claim(_) | Action::Etcd(_) | Action::Access(_) | Action::TakeBack(_) => {
-                Err(Refusal::Malformed)
-            }
+            Action::Claim(_)
+            | Action::Etcd(_)
+            | Action::Access(_)
+            | Action::TakeBack(_)
+            | Action::Proven(..) => Err(Refusal::Malformed),
             Action::Advance => {
                 self.stall();
                 self.program.advance(&mut self.txn);

@@ -111,6 +111,9 @@ pub enum Action {
     /// A node takes back what a caller has left, whatever that one may do by now. From level 6 on.
     #[n(12)]
     TakeBack(#[n(0)] Box<Action>),
+    /// Only while this still proves the principal. From level 6 on.
+    #[n(13)]
+    Proven(#[n(0)] access::Basis, #[n(1)] Box<Action>),
 }
 
 /// One session to expire or to doubt, as the leader last saw it.

@@ -9,7 +9,7 @@
 use std::path::PathBuf;
 
 use coracle_recipes::Recipes;
-use coracle_store::access::{Change, Limits, Names, Role, Rule, Use, User, Verb};
+use coracle_store::access::{Change, Limits, Names, Password, Role, Rule, Use, User, Verb};
 use coracle_store::command::Precondition;
 use coracle_store::{Action, Command, Family, Level, Operation, Principal, Refusal, Store, Timestamp};
 
@@ -87,7 +87,19 @@ fn every_entry_is_judged() {
         |name: &str, rule| Change::Role(name.into(), Role { rules: vec![rule], limits }, Precondition::None);
     let user = |name: &str, roles: &[&str]| {
         let roles = roles.iter().map(|role| (*role).into()).collect();
-        Change::User(name.into(), User { roles, password: None }, Precondition::None)
+        Change::User(
+            name.into(),
+            User {
+                roles,
+                password: Some(Password {
+                    kibibytes: 1,
+                    passes: 1,
+                    salt: [0; 16].into(),
+                    hash: [0; 32].into(),
+                }),
+            },
+            Precondition::None,
+        )
     };
     let store = |is_closed| {
         let roles =

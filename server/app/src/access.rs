@@ -88,9 +88,20 @@ impl App {
         let Deed { visitor, who, what, detail } = deed;
         let time = coracle_api::Instant::from_unix_ms(world::wall().0);
         let entry = Entry { time, who, from: visitor.from, what, detail, outcome, revision: revision.0 };
-        let Some(kind) = refusal else { return self.gate.audit.note(&entry) };
-        self.gate.refused[kind].fetch_add(1, Ordering::Relaxed);
-        self.gate.audit.refused(&entry);
+        if let Some(kind) = refusal {
+            self.gate.refused[kind].fetch_add(1, Ordering::Relaxed);
+        }
+        // Strangers can fail as often as they like.
+        let is_futile = || {
+            !matches!(ending, Ending::Done(_))
+                && !coracle_store::Principal(who.into()).is_known()
+                && self.is_closed()
+        };
+        if refusal.is_some() || is_futile() {
+            self.gate.audit.refused(&entry)
+        } else {
+            self.gate.audit.note(&entry)
+        }
     }
 }
 
@@ -123,7 +134,7 @@ pub fn denied(denial: &Denial) -> Fault {
         }
         Denial::LastAdmin => Fault::new(
             Code::LastAdmin,
-            "a closed cluster needs a user or a permanent token with the rule `admin *`: make another one first",
+            "a closed cluster needs somebody with the rule `admin *` and a password or a permanent token, or who asks this by certificate",
         ),
     }
 }

@@ -1,5 +1,6 @@
 //! Who asks: in whose name, under which guards and key, since when, and until when an answer is owed.
 
+use coracle_store::access::Basis;
 use coracle_store::command::Condition;
 use coracle_store::{Action, ClaimId, Command, Idempotency, Principal};
 use tokio::time::Instant;
@@ -8,6 +9,8 @@ use tokio::time::Instant;
 #[derive(Debug, Clone)]
 pub struct Caller {
     pub principal: Principal,
+    /// The token or password by which it is known.
+    pub basis: Option<Basis>,
     /// What must be held for the change to be made.
     pub guards: Vec<Condition>,
     /// The client's name for this call, by which a retry finds what the first one did.
@@ -27,19 +30,32 @@ impl Caller {
     #[must_use]
     pub fn new(principal: Principal, received: Instant, deadline: Instant) -> Self {
         let (guards, claim) = (Vec::new(), ClaimId::UNNAMED);
-        Self { principal, guards, idempotency: None, former_fingerprint: None, claim, received, deadline }
+        Self {
+            principal,
+            basis: None,
+            guards,
+            idempotency: None,
+            former_fingerprint: None,
+            claim,
+            received,
+            deadline,
+        }
     }
 
     /// What goes into the log.
     #[must_use]
     pub fn command(self, action: Action) -> Command {
+        let action = match self.basis {
+            Some(basis) if !matches!(action, Action::TakeBack(_)) => Action::Proven(basis, Box::new(action)),
+            _ => action,
+        };
         Command { principal: self.principal, idempotency: self.idempotency, guards: self.guards, action }
     }
 
     /// The same caller without conditions, for what takes something back.
     #[must_use]
     pub fn unconditional(&self) -> Self {
-        Self::new(self.principal.clone(), self.received, self.deadline)
+        Self { basis: self.basis, ..Self::new(self.principal.clone(), self.received, self.deadline) }
     }
 
     /// The n-th part of a change that takes several entries: the first carries the client's key, the others keys

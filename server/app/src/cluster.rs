@@ -24,6 +24,10 @@ pub fn level(app: &App) -> Level {
 /// # Errors
 /// They are given by the flags of the nodes, or the leader is too old to change them.
 pub async fn configure(app: &App, caller: Caller, wishes: Wishes) -> Result<Done<Settings>, Fault> {
+    if caller.basis.is_some() {
+        // The leader makes the entry, and is told only the principal.
+        Done::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
+    }
     let Caller { principal, guards, idempotency, deadline, .. } = caller;
     let change = SettingsChange { principal, idempotency, guards, wishes };
     let replayed = Done::of(app.node.configure(change, deadline).await?)?.replayed;

@@ -133,10 +133,10 @@ fn done<T>(app: &App, replayed: bool, outcome: T) -> Done<T> {
     Done { revision: app.node.status().revision, replayed, outcome }
 }
 
-/// Guards are judged, and the client's key is kept, by an entry of its own before the change: members are not part of the
+/// The caller and its guards are judged, and the client's key is kept, by an entry of its own before the change: members are not part of the
 /// state. True: the key was there before. Then the change is made again, which is safe, for it may have been cut short.
 async fn noted(app: &App, caller: Caller) -> Result<bool, Fault> {
-    if caller.guards.is_empty() && caller.idempotency.is_none() {
+    if caller.guards.is_empty() && caller.idempotency.is_none() && !app.is_closed() {
         return Ok(false);
     }
     Ok(Done::of(app.propose(caller, Action::Noop).await?)?.replayed)

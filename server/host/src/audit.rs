@@ -20,7 +20,7 @@ use serde::Serialize;
 pub const REFUSALS_A_SECOND: u32 = 100;
 /// Lines that wait for the disk.
 const WAITING: usize = 4_096;
-/// Of a text that a refused caller has chosen.
+/// Of a text that a caller has chosen.
 const TEXT_CHARS: usize = 1_000;
 
 /// One line.
@@ -97,20 +97,12 @@ impl Audit {
             return;
         }
         drop(refusals);
-        let short = |text: &str| match text.char_indices().nth(TEXT_CHARS) {
-            Some((end, _)) => format!("{}…", &text[..end]),
-            None => text.to_owned(),
-        };
-        self.note(&Entry {
-            who: &short(entry.who),
-            what: &short(entry.what),
-            detail: &short(entry.detail),
-            ..*entry
-        });
+        self.note(&Entry { detail: &short(entry.detail), ..*entry });
     }
 
     /// Somebody has administered.
     pub fn note(&self, entry: &Entry<'_>) {
+        let entry = &Entry { who: &short(entry.who), what: &short(entry.what), ..*entry };
         let all = self.left_out();
         let untold = all.saturating_sub(self.told.fetch_max(all, Relaxed));
         let line = escaped(
@@ -140,6 +132,12 @@ impl Audit {
             let _ = confirmed.recv_timeout(Duration::from_millis(300));
         }
     }
+}
+
+fn short(text: &str) -> String {
+    text.char_indices()
+        .nth(TEXT_CHARS)
+        .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
 /// JSON leaves some as they are that terminals and viewers obey.

@@ -100,6 +100,15 @@ pub async fn set_user(mut call: Call) -> Answer {
         })
     };
     let done = admin::edit(&call.edge, caller.until(call.fresh_deadline()), &name, edit).await?;
+    if let Some(given) = config.password.filter(|it| done.replayed && !it.0.is_empty())
+        && !call.edge.has_password(&name, &given).await?
+    {
+        return Err(Problem::new(
+            Code::IdempotencyKeyReused,
+            "this Idempotency-Key was used with another password",
+        )
+        .into());
+    }
     let mut response = written::<User>(&call, &name, &done)?;
     if let (Some(Noted(detail, _)), Some(_)) = (response.extensions_mut().get_mut(), password) {
         detail.push_str(", with another password");

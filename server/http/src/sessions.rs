@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use coracle_api::{self as api, Span};
+use coracle_app::access::Want;
 use coracle_app::hold::{Hold, Opened, Stream};
 use coracle_app::look::{self, Many};
 use coracle_app::session::{self as app, Kept, Shown, TTL_DEFAULT};
 use coracle_app::{Done, draw_session};
-use coracle_store::access::{Names, Verb};
+use coracle_store::access::{Names, Use, Verb};
 use coracle_store::command::{OnExpire, OpenSession, UpdateSession};
 use coracle_store::{Family, Millis, Revision, Selection, Session, SessionId, View, limits, session};
 use http::{StatusCode, header};
@@ -152,6 +153,9 @@ pub async fn hold(mut call: Call) -> Answer {
     let id = id(&call)?;
     let on_disconnect = call.query.word("on_disconnect", &[("grace", false), ("expire", true)])?;
     let expire_at_once = on_disconnect == Some(true);
+    if expire_at_once {
+        call.pass.demand(&call.edge, Want::Session(id, Use::Close)).await?;
+    }
     let after = call.query.number("after", 0..=u64::MAX)?.map(Revision);
     let hold = Hold { ttl: TTL_DEFAULT, expire_at_once };
     let Opening { reader, place, .. } = holds::opening(&mut call, hold)?;

@@ -24,7 +24,7 @@ pub enum Change {
     /// Another password ends its logins.
     #[n(2)]
     User(#[n(0)] Box<str>, #[n(1)] User, #[n(2)] Precondition),
-    /// Good for so long from now on. If it is there with this digest it stays as it is, so that this can be repeated.
+    /// Good for so long from now on. One that is to be new and is there just so stays, so that this can be repeated.
     #[n(3)]
     Token(#[n(0)] Box<str>, #[n(1)] Token, #[n(2)] Option<Millis>, #[n(3)] Precondition),
     /// A role is taken from all that have it; the tokens of a user go with it.
@@ -52,10 +52,22 @@ impl Change {
 
 impl Txn<'_> {
     pub(crate) fn change_access(&mut self, who: &Principal, changes: Vec<Change>) -> Result<(), Denial> {
-        let is_own = changes.iter().all(Change::is_own);
+        if changes.iter().all(Change::is_own) {
+            return changes.into_iter().try_for_each(|change| apply(self, who, change));
+        }
+        // Whether anybody has a certificate is not known here, unless it asks now, or the cluster was left to it before.
+        let policy = &self.state.policy;
+        let (shows_one, is_left_to_one) =
+            (policy.has_only_a_name(who), policy.is_closed() && !policy.has_a_way_in());
         changes.into_iter().try_for_each(|change| apply(self, who, change))?;
         let policy = &self.state.policy;
-        if !is_own && policy.is_closed() && !policy.has_admin() { Err(Denial::LastAdmin) } else { Ok(()) }
+        let by_certificate =
+            || (shows_one && policy.is_admin(who)) || (is_left_to_one && policy.has_an_admin_user());
+        if !policy.is_closed() || policy.has_a_way_in() || by_certificate() {
+            Ok(())
+        } else {
+            Err(Denial::LastAdmin)
+        }
     }
 }
 
@@ -75,9 +87,18 @@ fn apply(txn: &mut Txn<'_>, who: &Principal, change: Change) -> Result<(), Denia
             keep_user(txn, &name, &user);
         }
         Change::Token(name, token, ttl, precondition) => {
-            if let Some(bearer) = txn.state.policy.bearer(&token.digest) {
-                let is_same = bearer.key == Kind::Token.key(&name);
-                return if is_same { Ok(()) } else { Err(Denial::Other(Kind::Login, name)) };
+            if txn.state.policy.bearer(&token.digest).is_some_and(|it| it.key != Kind::Token.key(&name)) {
+                return Err(Denial::Other(Kind::Login, name));
+            }
+            let is_same = |it: Token| {
+                let span = it.expires.map(|end| end.since(it.made));
+                (it.digest, &it.user, &it.roles, span) == (token.digest, &token.user, &token.roles, ttl)
+                    && it.expires.is_none_or(|end| end > txn.now())
+            };
+            if precondition == Precondition::Absent
+                && txn.get(&Kind::Token.key(&name)).is_some_and(|it| is_same(decoded(&it.value)))
+            {
+                return Ok(());
             }
             let key = expected(txn, Kind::Token, &name, precondition)?;
             token.roles.iter().try_for_each(|role| there(txn, Kind::Role, role).map(drop))?;

@@ -146,7 +146,8 @@ impl Judge<'_> {
             | Action::Doubt(..)
             | Action::Advance
             | Action::Raise(_)
-            | Action::TakeBack(_) => self.need(Need::everything()),
+            | Action::TakeBack(_)
+            | Action::Proven(..) => self.need(Need::everything()),
         }
     }
 

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use super::tally::Tallies;
-use super::{CLUSTER, Denial, Digest, Kind, Password, Rights, Role, Token, User, decoded};
+use super::{Basis, CLUSTER, Denial, Digest, Kind, Password, Rights, Role, Token, User, decoded};
 use crate::command::Principal;
 use crate::ids::{Family, Key, Timestamp};
 use crate::mvcc::Keys;
 use crate::record::Record;
+
+pub const NEVER: Timestamp = Timestamp(u64::MAX);
 
 /// Whom a token speaks for.
 #[derive(Debug, Clone)]
@@ -78,6 +80,17 @@ impl Policy {
         self.holders.get(who)?.password
     }
 
+    /// Until when it proves this principal, if it does; [`NEVER`] if it does not expire.
+    #[must_use]
+    pub fn proves(&self, basis: &Basis, who: &Principal) -> Option<Timestamp> {
+        match basis {
+            Basis::Token(digest) => {
+                Some(self.bearer(digest).filter(|it| it.principal == *who)?.expires.unwrap_or(NEVER))
+            }
+            Basis::Password(salt) => self.password(who).filter(|it| it.salt == *salt).map(|_| NEVER),
+        }
+    }
+
     pub fn roles_of(&self, who: &Principal) -> impl Iterator<Item = (&str, &Role)> + use<'_> {
         let names = self.holders.get(who).into_iter().flat_map(|holder| &holder.roles);
         names.filter_map(|name| Some((&**name, self.roles.get(name)?)))
@@ -100,10 +113,25 @@ impl Policy {
         Some(holder.rights.get_or_init(|| Arc::new(rights())))
     }
 
-    /// Whether somebody can change all this, and will not cease to by the passing of time.
-    pub(super) fn has_admin(&self) -> bool {
-        let mut lasting = self.holders.iter().filter(|(_, holder)| holder.expires.is_none());
-        lasting.any(|(who, _)| self.roles_of(who).any(|(_, role)| role.is_admin()))
+    pub(super) fn is_admin(&self, who: &Principal) -> bool {
+        self.roles_of(who).any(|(_, role)| role.is_admin())
+    }
+
+    /// Whether an administrator has a password, or a token that does not expire.
+    pub(super) fn has_a_way_in(&self) -> bool {
+        let by_password = self.holders.iter().filter(|(_, it)| it.password.is_some()).map(|(who, _)| who);
+        let by_token = self.bearers.values().filter(|it| it.expires.is_none()).map(|it| &it.principal);
+        by_password.chain(by_token).any(|who| self.is_admin(who))
+    }
+
+    /// Whether it is a user who can have come by nothing but a certificate.
+    pub(super) fn has_only_a_name(&self, who: &Principal) -> bool {
+        self.holders.get(who).is_some_and(|it| it.password.is_none())
+            && !self.bearers.values().any(|it| it.principal == *who)
+    }
+
+    pub(super) fn has_an_admin_user(&self) -> bool {
+        self.holders.keys().any(|who| who.user_name().is_some() && self.is_admin(who))
     }
 
     /// Refuse more bytes to whoever has a role that has no room for them.
@@ -121,8 +149,9 @@ impl Policy {
     pub(crate) fn of(keys: &Keys) -> Self {
         let mut policy = Self::default();
         for (key, record) in keys.front(Key::new(Family::ACCESS, &[])) {
-            policy.replaced(key, None, Some(record), keys);
+            policy.take(key, None, Some(record), keys);
         }
+        policy.tallies.index();
         policy
     }
 
@@ -135,13 +164,19 @@ impl Policy {
         keys: &Keys,
     ) {
         if key.family() != Family::ACCESS {
-            return self.tallies.replaced(key, previous, record);
+            self.tallies.replaced(key, previous, record);
+        } else if self.take(key, previous, record, keys) {
+            self.tallies.index();
         }
-        let Some((kind, name)) = Kind::of(key) else { return };
+    }
+
+    /// A key of the family. True if the tallies are to be indexed.
+    fn take(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>, keys: &Keys) -> bool {
+        let Some((kind, name)) = Kind::of(key) else { return false };
         let value = record.map(|record| &*record.value);
         match kind {
             Kind::Closed => self.is_closed = value.is_some(),
-            Kind::Role => self.set_role(name, value.map(decoded), keys),
+            Kind::Role => return self.set_role(name, value.map(decoded), keys),
             Kind::User => {
                 let holder = |User { roles, password }| Holder {
                     roles,
@@ -158,10 +193,11 @@ impl Policy {
                 self.set_token(key, name, value.map(decoded));
             }
         }
+        false
     }
 
-    fn set_role(&mut self, name: &str, role: Option<Role>, keys: &Keys) {
-        self.tallies.set(name, role.as_ref(), keys);
+    fn set_role(&mut self, name: &str, role: Option<Role>, keys: &Keys) -> bool {
+        let counts_others = self.tallies.set(name, role.as_ref(), keys);
         match role {
             Some(role) => self.roles.insert(name.into(), role),
             None => self.roles.remove(name),
@@ -169,6 +205,7 @@ impl Policy {
         for holder in self.holders.values_mut().filter(|it| it.roles.iter().any(|role| **role == *name)) {
             holder.rights.take();
         }
+        counts_others
     }
 
     fn set_token(&mut self, key: &Key, name: &str, token: Option<Token>) {

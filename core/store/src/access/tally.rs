@@ -35,21 +35,24 @@ impl Tallies {
         self.all.binary_search_by(|(name, _)| (**name).cmp(role))
     }
 
-    /// A role is another, or gone. What it may write is counted anew, if that is something else.
-    pub fn set(&mut self, name: &str, role: Option<&Role>, keys: &Keys) {
-        let before = self.place(name).ok().map(|place| self.all.remove(place).1);
-        match role.filter(|role| role.limits.bytes.is_some()) {
-            Some(role) => {
-                let written = role.rules.iter().filter(|rule| rule.allows(Verb::Write));
-                let spans = Spans::of(written.flat_map(Rule::spread).flat_map(stored));
-                let same = before.filter(|before| before.spans.0 == spans.0);
-                let tally = same.unwrap_or_else(|| Tally { bytes: count(&spans, keys), spans });
-                let (Ok(place) | Err(place)) = self.place(name);
-                self.all.insert(place, (name.into(), tally));
-            }
-            None if before.is_none() => return,
-            None => {}
+    /// A role is another, or gone. True if other keys are counted now: then they are to be [indexed](Self::index).
+    pub fn set(&mut self, name: &str, role: Option<&Role>, keys: &Keys) -> bool {
+        let spans = role.filter(|role| role.limits.bytes.is_some()).map(|role| {
+            let written = role.rules.iter().filter(|rule| rule.allows(Verb::Write));
+            Spans::of(written.flat_map(Rule::spread).flat_map(stored))
+        });
+        let tally = |spans| (name.into(), Tally { bytes: count(&spans, keys), spans });
+        match (self.place(name), spans) {
+            (Err(_), None) => return false,
+            (Ok(place), Some(spans)) if self.all[place].1.spans.0 == spans.0 => return false,
+            (Ok(place), Some(spans)) => self.all[place] = tally(spans),
+            (Err(place), Some(spans)) => self.all.insert(place, tally(spans)),
+            (Ok(place), None) => drop(self.all.remove(place)),
         }
+        true
+    }
+
+    pub fn index(&mut self) {
         let spans = || self.all.iter().map(|(_, tally)| &tally.spans.0);
         let borders = spans().flatten().flat_map(|(start, end)| [start, end]);
         let mut counting: BTreeMap<Key, Vec<usize>> = borders.map(|key| (key.clone(), Vec::new())).collect();

@@ -83,12 +83,17 @@ fn user(name: &str, roles: &[&str], password: Option<Password>) -> Change {
     )
 }
 
+fn password() -> Password {
+    Password { kibibytes: 1, passes: 1, salt: [0; 16].into(), hash: [0; 32].into() }
+}
+
 fn closed(level: Level) -> (Store, Result<(), Refusal>) {
     let mut store = Store::new(Box::new(NoProgram), level);
     let role =
         |name: &str, rules| Change::Role(name.into(), Role { rules, ..Role::default() }, Precondition::None);
     let roles = [role("admin", vec![Rule::everything()]), role("0", Vec::new()), role("1", Vec::new())];
-    let rest = [user("root", &["admin"], None), user("ann", &["0", "1"], None), Change::Close(true)];
+    let rest =
+        [user("root", &["admin"], Some(password())), user("ann", &["0", "1"], None), Change::Close(true)];
     let result =
         apply(&mut store, Principal::stranger(None), Action::Access(roles.into_iter().chain(rest).collect()));
     (store, result)
@@ -173,7 +178,7 @@ fn below_its_level_nobody_closes_a_cluster() {
 #[test]
 fn a_user_keeps_its_newest_logins_and_gets_none_for_a_password_that_it_had() {
     let mut store = closed(Level::NEWEST).0;
-    let password = Password { kibibytes: 1, passes: 1, salt: [0; 16].into(), hash: [0; 32].into() };
+    let password = password();
     apply(&mut store, Principal::cluster(), Action::Access(vec![user("ann", &[], Some(password))])).unwrap();
     let digest = |n: usize| std::array::from_fn(|place| n.to_le_bytes()[place % 8]).into();
     let login = |password, n| Action::Access(vec![Change::Login(password, digest(n), Millis(9))]);
@@ -184,4 +189,16 @@ fn a_user_keeps_its_newest_logins_and_gets_none_for_a_password_that_it_had() {
         [0, 1, LOGINS].map(|n| restarted(&store).policy().bearer(&digest(n)).is_some()),
         [false, true, true]
     );
+}
+
+#[test]
+fn an_administrator_with_only_a_certificate_counts_once_it_has_asked() {
+    let mut store = closed(Level::NEWEST).0;
+    let mut ask = |who: &str, change| apply(&mut store, Principal::user(who), Action::Access(vec![change]));
+    ask("root", user("machine", &["admin"], None)).unwrap();
+    let remove = |name: &str| Change::Remove(Kind::User, name.into());
+    assert_eq!(ask("root", remove("root")), Err(Denial::LastAdmin.into()));
+    ask("machine", remove("root")).unwrap();
+    ask("machine", remove("ann")).unwrap();
+    assert_eq!(ask("machine", remove("machine")), Err(Denial::LastAdmin.into()));
 }

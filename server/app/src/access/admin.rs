@@ -5,13 +5,12 @@ use coracle_api::name::fold;
 use coracle_api::{Code, Span};
 use coracle_raft::world;
 use coracle_store::access::{
-    Change, Denial, Digest, Kind, Password, Policy, Role, Rule, Token, User, decoded,
+    Basis, Change, Denial, Digest, Kind, Password, Policy, Role, Rule, Token, User, decoded,
 };
 use coracle_store::command::Precondition;
 use coracle_store::{Action, Level, Millis, Principal, Refusal, Revision, Timestamp, View};
 use tokio::time::Instant;
 
-use super::pass::Basis;
 use super::{Pass, Visitor, denied, identify};
 use crate::refusal::too_large;
 use crate::{App, Caller, Done, Fault};
@@ -257,7 +256,9 @@ async fn proven(
     let user = fold(user);
     let password = app.verify_newest(visitor, &user, password).await?;
     let who = Principal::user(&user);
-    if let Some(pass) = app.node.read(|store| Pass::known(store, who.clone(), Basis::Password(password))) {
+    if let Some(pass) =
+        app.node.read(|store| Pass::known(store, who.clone(), Some(Basis::Password(password.salt))))
+    {
         pass.count_request(app, || false)?;
     }
     Ok((Caller::new(who, Instant::now(), app.deadline()), password))
@@ -274,7 +275,7 @@ pub async fn logout(app: &App, pass: &Pass, caller: Caller) -> Result<Done<bool>
         })
     };
     match pass.known.as_ref().map(|known| known.basis) {
-        Some(Basis::Token(digest)) if is_login(&digest) => {
+        Some(Some(Basis::Token(digest))) if is_login(&digest) => {
             Ok(change(app, caller, vec![Change::Logout(digest)]).await?.map(|()| true))
         }
         None => Ok(Done { revision: app.revision(), replayed: false, outcome: false }),

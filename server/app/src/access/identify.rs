@@ -8,10 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use coracle_api::Code;
 use coracle_api::auth::{Secret, TOKEN_PREFIX};
 use coracle_api::name::fold;
-use coracle_store::access::{Digest, Policy};
+use coracle_store::access::{Basis, Digest, Policy};
 use coracle_store::{Principal, Store};
 
-use super::pass::{Basis, Pass};
+use super::pass::Pass;
 use super::stranger;
 use crate::{App, Fault};
 
@@ -114,7 +114,8 @@ impl App {
             return Ok(pass);
         }
         let caught_up = match proof {
-            Proof::Password(user, _) if self.remembers_password(user) => Ok(()),
+            // Only a wrong one waits for that.
+            Proof::Password(..) if self.is_closed() => Ok(()),
             _ => self.node.unless_cut_off(self.barrier(self.deadline())).await,
         };
         let is_closed = self.is_closed();
@@ -124,7 +125,7 @@ impl App {
         let found = match proof {
             Proof::Password(user, password) if is_closed || self.knows(&Principal::user(user)) => {
                 match self.verify_newest(visitor, user, password).await {
-                    Ok(password) => Some((Principal::user(user), Basis::Password(password))),
+                    Ok(password) => Some((Principal::user(user), Some(Basis::Password(password.salt)))),
                     Err(fault) if is_closed && fault.code != Code::Unauthenticated => return Err(fault),
                     Err(_) => None,
                 }
@@ -158,12 +159,10 @@ impl App {
 }
 
 /// Whom a token or a certificate names.
-fn named(policy: &Policy, visitor: &Visitor, proof: &Proof) -> Option<(Principal, Basis)> {
+fn named(policy: &Policy, visitor: &Visitor, proof: &Proof) -> Option<(Principal, Option<Basis>)> {
     match proof {
-        Proof::Token(digest) => Some((policy.bearer(digest)?.principal.clone(), Basis::Token(*digest))),
-        Proof::Nothing => {
-            Some((visitor.users.iter().find(|it| policy.knows(it))?.clone(), Basis::Certificate))
-        }
+        Proof::Token(digest) => Some((policy.bearer(digest)?.principal.clone(), Some(Basis::Token(*digest)))),
+        Proof::Nothing => Some((visitor.users.iter().find(|it| policy.knows(it))?.clone(), None)),
         Proof::Password(..) | Proof::Other => None,
     }
 }

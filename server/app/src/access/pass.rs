@@ -3,13 +3,14 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coracle_raft::world;
-use coracle_store::access::{Denial, Digest, Need, Password, Rights, Use};
+use coracle_store::access::{Basis, Denial, NEVER, Need, Rights, Use};
 use coracle_store::{Principal, Refusal, Session, SessionId, Store, Timestamp, session};
+use tokio::time::Instant;
 
 use super::meter::Place;
 use super::{Sight, denied, stranger};
 use crate::refusal::refused;
-use crate::{App, Fault};
+use crate::{App, Caller, Fault};
 
 /// See the module. Clones are the same pass.
 #[derive(Clone)]
@@ -20,17 +21,10 @@ pub struct Pass {
 }
 
 pub(super) struct Known {
-    pub basis: Basis,
+    /// The pass ends with it. `None` is the certificate of the connection.
+    pub basis: Option<Basis>,
     pub expires: Option<Timestamp>,
     granted: Mutex<Granted>,
-}
-
-/// What has proven the principal. The pass ends with it.
-#[derive(Clone, Copy)]
-pub(super) enum Basis {
-    Token(Digest),
-    Password(Password),
-    Certificate,
 }
 
 pub(super) struct Granted {
@@ -59,20 +53,19 @@ impl Known {
     }
 }
 
-impl Basis {
-    /// The rights of a principal for as long as this proves it, and when that ends by itself.
-    fn rights<'a>(&self, store: &'a Store, who: &Principal) -> Option<(&'a Arc<Rights>, Option<Timestamp>)> {
-        let policy = store.policy();
-        let expires = match self {
-            Self::Token(digest) => policy.bearer(digest).filter(|it| it.principal == *who)?.expires,
-            Self::Password(password) if policy.password(who) != Some(*password) => return None,
-            Self::Password(_) | Self::Certificate => None,
-        };
-        if expires.is_some_and(|end| end <= world::wall().max(store.now())) {
-            return None;
-        }
-        Some((policy.rights(who, store.now())?, expires))
+/// The rights of a principal for as long as it is proven, and when that ends by itself.
+fn proven<'a>(
+    store: &'a Store,
+    who: &Principal,
+    basis: Option<&Basis>,
+) -> Option<(&'a Arc<Rights>, Option<Timestamp>)> {
+    let policy = store.policy();
+    let expires =
+        Some(basis.map_or(Some(NEVER), |basis| policy.proves(basis, who))?).filter(|end| *end != NEVER);
+    if expires.is_some_and(|end| end <= world::wall().max(store.now())) {
+        return None;
     }
+    Some((policy.rights(who, store.now())?, expires))
 }
 
 impl Pass {
@@ -82,12 +75,17 @@ impl Pass {
         Self { principal, known: None }
     }
 
-    pub(super) fn known(store: &Store, principal: Principal, basis: Basis) -> Option<Self> {
-        let (rights, expires) = basis.rights(store, &principal)?;
+    pub(super) fn known(store: &Store, principal: Principal, basis: Option<Basis>) -> Option<Self> {
+        let (rights, expires) = proven(store, &principal, basis.as_ref())?;
         Some(Self::with(principal, basis, expires, rights.clone()))
     }
 
-    fn with(principal: Principal, basis: Basis, expires: Option<Timestamp>, rights: Arc<Rights>) -> Self {
+    fn with(
+        principal: Principal,
+        basis: Option<Basis>,
+        expires: Option<Timestamp>,
+        rights: Arc<Rights>,
+    ) -> Self {
         let granted = Mutex::new(Granted { rights, wants: Vec::new(), place: None });
         Self { principal, known: Some(Arc::new(Known { basis, expires, granted })) }
     }
@@ -97,6 +95,13 @@ impl Pass {
     pub fn another(&self) -> Self {
         let Some(known) = &self.known else { return self.clone() };
         Self::with(self.principal.clone(), known.basis, known.expires, known.granted().rights.clone())
+    }
+
+    /// Who asks the log by it.
+    #[must_use]
+    pub fn caller(&self, received: Instant, deadline: Instant) -> Caller {
+        let basis = self.known.as_ref().and_then(|known| known.basis);
+        Caller { basis, ..Caller::new(self.principal.clone(), received, deadline) }
     }
 
     #[must_use]
@@ -143,6 +148,8 @@ impl Pass {
     }
 
     async fn insist(&self, app: &App, known: &Known, want: &Want) -> Result<(), Fault> {
+        // What is about to be refused frees nothing, and costs a round.
+        self.count_request(app, || matches!(want, Want::Session(..)))?;
         self.confirm(app).await?;
         let rights = known.granted().rights.clone();
         app.node.read(|store| {
@@ -178,7 +185,7 @@ impl Pass {
                 return Ok(());
             }
             let known = self.known.as_ref().ok_or_else(|| denied(&Denial::Stranger))?;
-            let Some((rights, _)) = known.basis.rights(store, &self.principal) else {
+            let Some((rights, _)) = proven(store, &self.principal, known.basis.as_ref()) else {
                 let ended =
                     stranger("the token, password or user of this call has expired or was taken away");
                 return if store.policy().is_closed() { Err(ended) } else { Ok(()) };

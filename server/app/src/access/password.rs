@@ -82,8 +82,13 @@ impl Memory {
             self.failures.retain(|_, (_, last)| last.elapsed() < FORGOTTEN_AFTER);
             self.crowd = 2 * self.failures.len() + 64;
         }
-        let before = self.failures.get(&source).filter(|(_, last)| last.elapsed() < FORGOTTEN_AFTER);
-        self.failures.insert(source, (before.map_or(1, |(count, _)| count + 1), Instant::now()));
+        // One is forgiven for each longest wait that has passed.
+        let before = self.failures.get(&source).map_or(0, |(count, last)| {
+            count.saturating_sub(
+                u32::try_from(last.elapsed().as_secs() / LONGEST_WAIT.as_secs()).unwrap_or(u32::MAX),
+            )
+        });
+        self.failures.insert(source, (before + 1, Instant::now()));
     }
 
     /// Whether it is the right one, if that is known without hashing. A no counts as a failure at once: otherwise any
@@ -136,11 +141,14 @@ impl App {
         self.node.read(|store| store.policy().password(who))
     }
 
-    /// Whether the user's password has been found right here: then nothing is gained by catching up first.
-    pub(super) fn remembers_password(&self, user: &str) -> bool {
-        let who = Principal::user(user);
-        let stored = self.password_of(&who);
-        self.gate.passwords.memory().right.get(&who).is_some_and(|(of, ..)| Some(*of) == stored)
+    /// Whether a user has this password, for an administrator who asks.
+    ///
+    /// # Errors
+    /// It is too long to be one.
+    pub async fn has_password(&self, user: &str, given: &Secret) -> Result<bool, Fault> {
+        let Some(stored) = self.password_of(&Principal::user(user)) else { return Ok(false) };
+        let turn = self.gate.passwords.turn.clone().acquire_owned().await.ok();
+        Ok(hash(stored, given, turn).await?.0 == stored)
     }
 
     /// The stored form of the user's password, if it is this one. It may have been changed at another node a moment ago.
@@ -180,7 +188,7 @@ impl App {
             return Err(Fault::new(Code::Overloaded, "too many passwords wait to be checked"));
         }
         let turn = passwords.turn.clone().acquire_owned().await.ok();
-        {
+        let before = {
             let mut memory = passwords.memory();
             if recalled.is_none() {
                 memory.check_wait(source)?;
@@ -192,8 +200,10 @@ impl App {
                 }
             }
             memory.check_wait(all)?;
+            let before = memory.failures.get(&all).copied();
             memory.fail(all);
-        }
+            before
+        };
         let (hashed, _turn) = hash(stored.unwrap_or_else(blank), given, turn).await?;
         // Through a second hash, so that the time of the comparison tells nothing of the first.
         let stored = stored.filter(|it| digest(&*it.hash) == digest(&*hashed.hash)).ok_or_else(wrong)?;
@@ -202,9 +212,8 @@ impl App {
         let mut memory = passwords.memory();
         memory.right.insert(who, (stored, key, tag));
         memory.failures.remove(&source);
-        if let Some((count, _)) = memory.failures.get_mut(&all) {
-            *count -= 1;
-        }
+        memory.failures.remove(&all);
+        memory.failures.extend(before.map(|before| (all, before)));
         Ok(stored)
     }
 

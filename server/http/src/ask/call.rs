@@ -234,7 +234,7 @@ impl Call {
 
     /// The caller without conditions.
     pub fn plain(&self) -> Caller {
-        Caller { claim: self.claim, ..Caller::new(self.pass.principal.clone(), self.received, self.deadline) }
+        Caller { claim: self.claim, ..self.pass.caller(self.received, self.deadline) }
     }
 
     /// Begin to wait: give up the place among the requests worked on, and all that is left of the request. Its text is

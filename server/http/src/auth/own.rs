@@ -2,7 +2,7 @@
 
 use coracle_api::Deleted;
 use coracle_api::auth as api;
-use coracle_app::access::{Proof, admin, rules};
+use coracle_app::access::{Proof, admin, refusal_of, rules};
 use coracle_store::access::User;
 use http::StatusCode;
 
@@ -10,7 +10,7 @@ use super::kept;
 use crate::ask::call::Call;
 use crate::door::exit::Noted;
 use crate::door::message::Response;
-use crate::say::problem::{Answer, Refused};
+use crate::say::problem::{Answer, Carried, Refused};
 use crate::say::respond;
 
 pub const LOGIN: &str = r#"{"user":"ann","password":"…"}"#;
@@ -62,8 +62,10 @@ pub async fn password(mut call: Call) -> Answer {
 /// The audit log names the user, if there is one.
 fn of_user(call: &Call, user: &str, answer: Answer) -> Response {
     let mut response = answer.unwrap_or_else(Refused::into_response);
-    let who = call.edge.claimant(&call.peer.visitor, &Proof::password(user, ""));
-    response.extensions_mut().insert(Noted(String::new(), Some(who)));
+    // Any other failure has proven no name, and is not held against one.
+    let is_of_user = response.extensions().get().is_none_or(|Carried(it)| refusal_of(it.code).is_some());
+    let who = is_of_user.then(|| call.edge.claimant(&call.peer.visitor, &Proof::password(user, "")));
+    response.extensions_mut().insert(Noted(String::new(), who));
     response
 }
 

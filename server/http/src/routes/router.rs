@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use coracle_api::{Code, Problem};
 use coracle_app::App;
-use coracle_store::access::Verb;
+use coracle_store::access::{Use, Verb};
 use http::Method;
 
 use crate::ask::call::Call;
@@ -40,7 +40,7 @@ impl Way {
 
     /// Whether its answer shows the state, and not what the log has judged.
     pub fn reads(&self) -> bool {
-        self.method.is_safe() || self.route.ends_with("/await")
+        self.method.is_safe() || self.route.ends_with("/await") || self.access == Access::Session(Use::Renew)
     }
 
     /// What gives resources back or keeps them alive is always taken, and so is what operators look at.

@@ -80,3 +80,14 @@ fn a_flood_of_refusals_is_counted_and_keeps_nothing_else_out() {
     );
     assert!(std::fs::metadata(&path).unwrap().len() < 200_000);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_write_only_short_lines() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit");
+    let (running, _) = closed_with(|config| config.audit_log = Some(path.clone())).await;
+    Who::nobody(&running)
+        .gets("invalid_argument", &format!("POST /v1/auth/login?reason={}", "x".repeat(30_000)), "x")
+        .await;
+    assert!(lines(&path, 2).await[1].to_string().len() < 2_000);
+}

@@ -125,6 +125,7 @@ async fn somebody_stays_who_can_administer() {
         )
         .await;
     admin.token("expires", json!({ "roles": ["admin"] })).await;
+    admin.may("PUT /v1/auth/users/cannot-get-in", r#"{"roles":["admin"]}"#).await;
     admin.gets("last_admin", "DELETE /v1/auth/tokens/admin", "").await;
     admin.gets("last_admin", "DELETE /v1/auth/roles/admin", "").await;
     admin.gets("last_admin", "PUT /v1/auth/roles/admin", r#"{"allow":["admin */a*"]}"#).await;
@@ -150,6 +151,22 @@ async fn nothing_is_replaced_or_left_dangling_in_silence() {
     admin.token("ci", drawn.clone()).await;
     admin.gets("already_exists", "PUT /v1/auth/tokens/other", &drawn.to_string()).await;
     assert_eq!([principal(&first).await, principal(&second).await], ["unauthenticated", "token:ci"]);
+
+    admin.allow("other", &[]).await;
+    let lowered = json!({ "roles": ["other"], "token": drawn["token"] });
+    admin.gets("already_exists", "PUT /v1/auth/tokens/ci", &lowered.to_string()).await;
+    admin.token("ci?replace=true", lowered).await.lacks("read kv/k", "GET /v1/kv/k", "").await;
+    admin.token("ci?replace=true", drawn).await;
+    for (password, status) in [("one", 201), ("one", 200), ("two", 422)] {
+        let body = json!({ "password": password }).to_string();
+        assert_eq!(
+            admin
+                .call_with("PUT /v1/auth/users/bob?if_none_match=*", &[("Idempotency-Key", "1")], &body)
+                .await
+                .status,
+            status
+        );
+    }
 
     // A role that is made again is nobody's.
     admin.may("DELETE /v1/auth/roles/ci", "").await;

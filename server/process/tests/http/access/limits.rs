@@ -39,6 +39,10 @@ async fn the_rate_is_each_ones_own_and_what_frees_is_taken() {
         }
     }
     assert!(f64::from(taken) <= 2.0 + 2.0 * begun.elapsed().as_secs_f64(), "{taken}");
+    eventually("what is forbidden frees nothing", async || {
+        one.call("DELETE /v1/kv/b.x", "").await.status == 429
+    })
+    .await;
     two.may("PUT /v1/kv/a.x", "").await;
     eventually("it may again", async || one.call("PUT /v1/kv/a.x", "").await.status == 200).await;
 }

@@ -83,6 +83,7 @@ async fn who_waits_for_the_session_of_another_is_not_told_what_that_takes_or_los
     let (ann, monitor) =
         (admin.with("ann", &["write locks/*"]).await, admin.with("monitor", &["write sessions/*"]).await);
     let id = ann.session("ttl=1h").await;
+    monitor.gets("session_expired", &format!("POST /v1/sessions/{id}/hold?on_disconnect=expire"), "").await;
     let mut wait = monitor.send(&format!("GET /v1/sessions/{id}?wait=10m"), &[], "").await;
     admin.until_parked(1).await;
     ann.may(&format!("POST /v1/locks/PLANTED/acquire?session={id}"), "").await;

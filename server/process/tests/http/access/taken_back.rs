@@ -179,3 +179,39 @@ async fn nor_does_another_by_an_instance() {
     admin.allow("ann", &[]).await;
     bob.gets("permission_denied", "POST /v1/services/s/instances/i/renew", "").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_or_password_that_has_ended_changes_nothing_by_a_request_that_was_begun_before() {
+    let (_running, admin) = closed().await;
+    for (line, body) in [
+        ("PUT /v1/kv/k", "v"),
+        ("PUT /v1/auth/tokens/more", r#"{"roles":["admin"]}"#),
+        ("POST /v1/settings", r#"{"history_count":5}"#),
+        ("POST /v1/members", r#"{"name":"n9","peer":"127.0.0.1:9","client_url":"http://127.0.0.1:9"}"#),
+    ] {
+        admin.may("PUT /v1/auth/users/root", r#"{"roles":["admin"],"password":"old"}"#).await;
+        let mut begun = Vec::new();
+        for who in [
+            admin.token("of-root", json!({ "user": "root" })).await,
+            super::identity::basic(&admin, "root", "old"),
+        ] {
+            let length = body.len();
+            let authorization = who.authorization.unwrap();
+            let mut client = crate::client::Client::connect(who.address).await;
+            let head = format!(
+                "{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {authorization}\r\nExpect: 100-continue\r\nContent-Length: {length}\r\n\r\n"
+            );
+            client.send(head.as_bytes()).await;
+            // It is asked for the body once it has passed the gate.
+            client.fill().await;
+            assert!(client.buffer.starts_with(b"HTTP/1.1 100"));
+            begun.push(client);
+        }
+        admin.may("DELETE /v1/auth/tokens/of-root", "").await;
+        admin.may("PUT /v1/auth/users/root", r#"{"password":"new"}"#).await;
+        for mut client in begun {
+            client.send(body.as_bytes()).await;
+            assert_eq!(client.answer(false).await.status, 401, "{line}");
+        }
+    }
+}
