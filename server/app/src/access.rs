@@ -98,9 +98,9 @@ impl App {
                 && self.is_closed()
         };
         if refusal.is_some() || is_futile() {
-            self.gate.audit.refused(&entry)
+            self.gate.audit.refused(&entry);
         } else {
-            self.gate.audit.note(&entry)
+            self.gate.audit.note(&entry);
         }
     }
 }
