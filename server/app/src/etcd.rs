@@ -97,7 +97,10 @@ pub async fn settle(app: &App, caller: &Caller, what: &Selection, is_local: bool
 }
 
 /// The same for what an operator needs most when the cluster is broken: without a majority, what this node has will do.
-async fn settle_if_led(app: &App, caller: &Caller, what: &Selection) -> Result<(), Fault> {
+///
+/// # Errors
+/// Not even that can be looked at.
+pub async fn settle_if_led(app: &App, caller: &Caller, what: &Selection) -> Result<(), Fault> {
     if !app.is_cut_off() && app.node.unless_cut_off(settle(app, caller, what, false)).await.is_ok() {
         return Ok(());
     }

@@ -1,40 +1,137 @@
-//! ① ⑦ The service Auth, as an etcd answers that has no user and no role.
+//! ① ⑦ The service Auth: the users and roles of the cluster in etcd's words. Here it is closed, opened, and logged in to.
 
+mod permission;
+pub mod roles;
+pub mod users;
+
+use coracle_api::Code;
+use coracle_api::auth::Secret;
+use coracle_app::access::admin::{self, Kept};
+use coracle_app::access::{Ending, Pass, Proof, denied};
+use coracle_app::{Fault, etcd};
+use coracle_store::Selection;
+use coracle_store::access::{Change, Denial, Kind, User};
 use tonic::Code::FailedPrecondition;
+use tonic::Status;
 
-use crate::call::{Answer, Call};
+use crate::call::{Answer, Call, Said};
 use crate::errors;
-use crate::wire::cluster::AuthStatusResponse;
+use crate::wire::auth::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use crate::wire::{Bare, Nothing};
 
+/// The user that etcd asks for before it is closed, and the role that allows everything.
+const ROOT: &str = "root";
+
+/// Its revision is one that has all changes of access, as long as anybody has a name.
 pub async fn status(call: Call, _: Nothing) -> Answer<AuthStatusResponse> {
-    Ok(AuthStatusResponse { header: call.header_now(), revision: 1 })
+    etcd::settle_if_led(&call.app, &call.caller(), &Selection::All).await.said()?;
+    let header = call.header_now();
+    let (enabled, is_empty) = admin::look(&call.app, |_, policy| (policy.is_closed(), policy.is_empty()));
+    let revision = header.as_ref().filter(|_| !is_empty).map_or(1, |it| it.revision.cast_unsigned());
+    Ok(AuthStatusResponse { header, enabled, revision })
 }
 
-/// It is off, and its lists are empty.
-pub async fn nothing(call: Call, _: Nothing) -> Answer<Bare> {
-    Ok(Bare { header: call.header_now() })
+pub async fn enable(call: Call, _: Nothing) -> Answer<Bare> {
+    const NO_ROLE: &str = "root user does not have root role";
+    if !call.app.is_closed() {
+        let root = admin::find::<User>(&call.app, ROOT);
+        let (root, _) = said_as(root, Code::UserNotFound, "root user does not exist")?;
+        if !root.roles.iter().any(|role| &**role == ROOT) {
+            return Err(errors::etcd(FailedPrecondition, NO_ROLE));
+        }
+        let closed = admin::change(&call.app, call.caller(), vec![Change::Close(true)]).await;
+        said_as(closed, Code::LastAdmin, NO_ROLE)?;
+    }
+    Ok(bare(&call))
 }
 
-/// Told this, clients that have a password go on without it.
-pub async fn authenticate(_: Call, _: Nothing) -> Answer<Bare> {
-    Err(errors::etcd(FailedPrecondition, "authentication is not enabled"))
+pub async fn disable(call: Call, _: Nothing) -> Answer<Bare> {
+    if call.app.is_closed() {
+        admin::change(&call.app, call.caller(), vec![Change::Close(false)]).await.said()?;
+    }
+    Ok(bare(&call))
 }
 
-pub async fn enable(_: Call, _: Nothing) -> Answer<Bare> {
-    Err(errors::etcd(FailedPrecondition, "root user does not exist"))
+pub async fn authenticate(mut call: Call, request: AuthenticateRequest) -> Answer<AuthenticateResponse> {
+    if !call.app.is_closed() {
+        etcd::settle_if_led(&call.app, &call.caller(), &Selection::All).await.said()?;
+        if !call.app.is_closed() {
+            // Told this, clients that have a password go on without it.
+            return Err(errors::etcd(FailedPrecondition, "authentication is not enabled"));
+        }
+    }
+    let AuthenticateRequest { name, password } = request;
+    let proof = Proof::password(&name, "");
+    let login = admin::login(&call.app, &call.visitor, &name, &Secret(password)).await;
+    // The line is of who it wanted to be, which the exit does not know: so no cause is left for that.
+    call.guest.pass = Pass::stranger(call.app.claimant(&call.visitor, &proof));
+    match login {
+        Ok(done) => {
+            call.audit("", Ending::Done(done.revision));
+            Ok(AuthenticateResponse { header: call.header_now(), token: done.outcome.0 })
+        }
+        Err(fault) => {
+            call.audit(&fault.detail, Ending::Failed(fault.code));
+            Err(match fault.code {
+                Code::Unauthenticated => {
+                    errors::invalid("authentication failed, invalid user ID or password")
+                }
+                _ => errors::worded(&fault),
+            })
+        }
+    }
 }
 
-pub async fn user(_: Call, _: Nothing) -> Answer<Bare> {
-    Err(errors::etcd(FailedPrecondition, "user name not found"))
+fn bare(call: &Call) -> Bare {
+    Bare { header: call.header_now() }
 }
 
-pub async fn role(_: Call, _: Nothing) -> Answer<Bare> {
-    Err(errors::etcd(FailedPrecondition, "role name not found"))
+/// A result in which one code has a text of its own.
+fn said_as<T>(result: Result<T, Fault>, code: Code, text: &str) -> Answer<T> {
+    result.map_err(|fault| {
+        if fault.code == code {
+            errors::because(errors::etcd(FailedPrecondition, text), &fault)
+        } else {
+            errors::status(&fault)
+        }
+    })
 }
 
-pub async fn add(_: Call, _: Nothing) -> Answer<Bare> {
-    Err(errors::unsupported(
-        "there are no users and roles; --tls-client-auth admits clients by their certificates",
-    ))
+fn mismanaged() -> Status {
+    errors::invalid("invalid auth management")
+}
+
+/// The name of one that is looked for. What can be nobody's name is not found.
+fn sought(kind: Kind, given: &str) -> Result<Box<str>, Fault> {
+    admin::name(given).map_err(|_| missing(kind, ""))
+}
+
+fn missing(kind: Kind, name: &str) -> Fault {
+    denied(&Denial::Missing(kind, name.into()))
+}
+
+/// Change one that is there.
+async fn edit<T: Kept>(
+    call: &Call,
+    given: &str,
+    edit: impl Fn(T) -> Result<T, Fault>,
+) -> Result<Bare, Fault> {
+    let name = sought(T::KIND, given)?;
+    let edit = |before: Option<(T, _)>| edit(before.ok_or_else(|| missing(T::KIND, &name))?.0);
+    admin::edit(&call.app, call.caller(), &name, edit).await.map(|_| bare(call))
+}
+
+/// A closed cluster keeps its `root`, as etcd does.
+async fn remove(call: &Call, kind: Kind, given: &str) -> Answer<Bare> {
+    call.note(|| format!("name={given:?}"));
+    let name = sought(kind, given).said()?;
+    if &*name == ROOT && call.app.is_closed() {
+        return Err(mismanaged());
+    }
+    admin::change(&call.app, call.caller(), vec![Change::Remove(kind, name)]).await.said()?;
+    Ok(bare(call))
+}
+
+fn names(call: &Call, kind: Kind) -> Vec<String> {
+    admin::look(&call.app, |view, _| admin::names(view, kind, None, usize::MAX))
 }

@@ -1,14 +1,16 @@
 //! ① One call of a method, whichever door it has come by.
 
+use std::ops::Deref;
+
 use bytes::Bytes;
-use coracle_api::Code;
-use coracle_app::{Admitted, App, Caller, Fault, etcd};
-use coracle_store::{Principal, Revision};
+use coracle_app::{Admitted, Caller, Fault, etcd};
+use coracle_store::Revision;
 use tokio::time::Instant;
 use tonic::Status;
 
 use crate::errors;
-use crate::methods::Method;
+use crate::gate::Guest;
+use crate::gate::exit::Note;
 use crate::wire::{Header, Message};
 
 /// Of a request that writes, as at etcd.
@@ -57,28 +59,27 @@ impl Dialect {
 
 /// See the module.
 pub struct Call {
-    pub app: App,
+    pub guest: Guest,
     pub dialect: Dialect,
     /// The client would rather be told that there is no leader than wait for one.
     pub needs_leader: bool,
-    principal: Principal,
-    place: Option<Admitted>,
+    pub note: Option<Note>,
+    pub place: Option<Admitted>,
+}
+
+impl Deref for Call {
+    type Target = Guest;
+    fn deref(&self) -> &Guest {
+        &self.guest
+    }
 }
 
 impl Call {
-    pub fn admit(
-        app: App,
-        principal: Principal,
-        method: &Method,
-        dialect: Dialect,
-        needs_leader: bool,
-    ) -> Answer<Self> {
-        if needs_leader && app.leader().is_none() {
-            return Err(errors::no_leader());
+    /// Say what the line of this call in the audit log is about, if it gets one.
+    pub fn note(&self, detail: impl FnOnce() -> String) {
+        if let Some(note) = &self.note {
+            note.get_or_init(detail);
         }
-        let overloaded = || errors::status(&Fault::new(Code::Overloaded, ""));
-        let place = Some(app.admit(|| method.is_always_taken()).ok_or_else(overloaded)?);
-        Ok(Self { app, dialect, needs_leader, principal, place })
     }
 
     /// What waits or streams has a place of another kind.
@@ -89,7 +90,7 @@ impl Call {
     /// Who asks, owed an answer from now on.
     pub fn caller(&self) -> Caller {
         let now = Instant::now();
-        Caller::new(self.principal.clone(), now, now + self.app.config.request_timeout.as_duration())
+        Caller::new(self.pass.principal.clone(), now, now + self.app.config.request_timeout.as_duration())
     }
 
     #[expect(clippy::unnecessary_wraps, reason = "so it stands in every answer")]
@@ -98,7 +99,7 @@ impl Call {
         Some(Header {
             cluster_id: cluster,
             member_id: member,
-            revision: revision.0.cast_signed(),
+            revision: if self.is_outsider { 0 } else { revision.0.cast_signed() },
             raft_term: term,
         })
     }

@@ -1,7 +1,7 @@
 //! ① ⑦ The service Cluster, and the change of the leader.
 
 use coracle_api::Code;
-use coracle_app::{App, etcd, member};
+use coracle_app::{etcd, member};
 use coracle_raft::node::MemberStatus;
 use coracle_raft::types;
 use coracle_store::Selection;
@@ -9,17 +9,18 @@ use tonic::Code::FailedPrecondition;
 
 use crate::call::{Answer, Call, Said};
 use crate::errors;
+use crate::gate::Guest;
 use crate::wire::cluster::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberRequest, Members, MoveLeaderRequest,
 };
 use crate::wire::{Bare, Header, Nothing};
 
-/// One that was announced by its address and has not come yet has no name.
-pub fn shown(app: &App, MemberStatus { id, member, voter, .. }: MemberStatus) -> Member {
-    let scheme = if app.config.peer_tls_cert.is_some() { "https" } else { "http" };
+/// One that was announced by its address and has not come yet has no name. An outsider is told only where clients go.
+pub fn shown(to: &Guest, MemberStatus { id, member, voter, .. }: MemberStatus) -> Member {
+    let scheme = if to.app.config.peer_tls_cert.is_some() { "https" } else { "http" };
     Member {
         id,
-        peer_urls: vec![format!("{scheme}://{}", member.peer)],
+        peer_urls: (!to.is_outsider).then(|| format!("{scheme}://{}", member.peer)).into_iter().collect(),
         name: if member.name == member.peer { String::new() } else { member.name },
         client_urls: Some(member.client).into_iter().filter(|url| !url.is_empty()).collect(),
         is_learner: !voter,
@@ -28,7 +29,7 @@ pub fn shown(app: &App, MemberStatus { id, member, voter, .. }: MemberStatus) ->
 
 /// Members are of no revision.
 fn members(call: &Call) -> Members {
-    let members = member::all(&call.app).into_iter().map(|member| shown(&call.app, member)).collect();
+    let members = member::all(&call.app).into_iter().map(|member| shown(call, member)).collect();
     Members { header: call.header_now().map(|header| Header { revision: 0, ..header }), members }
 }
 
@@ -46,6 +47,7 @@ pub async fn add(call: Call, request: MemberAddRequest) -> Answer<MemberAddRespo
     let url = url.filter(|url| matches!(url.scheme_str(), Some("http" | "https")) && url.port().is_some());
     let peer = url.as_ref().and_then(http::Uri::authority).filter(|_| request.peer_urls.len() == 1);
     let peer = peer.ok_or_else(|| errors::invalid("given member URLs are invalid"))?.as_str();
+    call.note(|| format!("peer={:?}", peer.rsplit('@').next().unwrap_or_default()));
     let id = member::admit(&call.app, call.caller(), types::Member::new(peer, peer, ""), None)
         .await
         .said()?
@@ -55,6 +57,7 @@ pub async fn add(call: Call, request: MemberAddRequest) -> Answer<MemberAddRespo
 }
 
 pub async fn remove(call: Call, request: MemberRequest) -> Answer<Members> {
+    call.note(|| format!("id={}", request.id));
     member::remove(&call.app, call.caller(), request.id).await.said()?;
     let mut rest = members(&call);
     // This node may learn of it a moment later.
@@ -63,6 +66,7 @@ pub async fn remove(call: Call, request: MemberRequest) -> Answer<Members> {
 }
 
 pub async fn promote(call: Call, request: MemberRequest) -> Answer<Members> {
+    call.note(|| format!("id={}", request.id));
     if member::read(&call.app, request.id).said()?.voter {
         return Err(errors::etcd(FailedPrecondition, "can only promote a learner member"));
     }
@@ -80,6 +84,7 @@ pub async fn update(_: Call, _: Nothing) -> Answer<Bare> {
 }
 
 pub async fn move_leader(call: Call, request: MoveLeaderRequest) -> Answer<Bare> {
+    call.note(|| format!("id={}", request.target));
     match member::transfer(&call.app, call.caller(), request.target).await {
         Err(fault) if matches!(fault.code, Code::NotCaughtUp | Code::MemberNotFound) => {
             Err(errors::etcd(FailedPrecondition, "bad leader transferee"))

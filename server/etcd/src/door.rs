@@ -1,7 +1,9 @@
 //! ① Which requests are etcd's, and by which of its doors they come.
 
+use std::sync::Arc;
+
 use coracle_app::App;
-use coracle_store::Principal;
+use coracle_app::access::Visitor;
 use http::{HeaderValue, Version, header};
 
 use crate::intake::Intake;
@@ -74,14 +76,14 @@ impl Route {
     }
 
     /// Answer the request. It takes its own place among those that are worked on.
-    pub async fn answer(self, app: App, principal: Principal, request: Request) -> Response {
+    pub async fn answer(self, app: App, visitor: Arc<Visitor>, request: Request) -> Response {
         let request = Intake::of(&app, request);
         // What was made of the body takes its room until the answer is there.
         let _load = request.body().load.clone();
         match self.0 {
-            Door::Grpc(method) => grpc::answer(app, principal, method, request).await,
-            Door::Json(method) => Box::pin(gateway::answer(app, principal, method, request)).await,
-            Door::V2(route) => Box::pin(route.answer(app, principal, request)).await,
+            Door::Grpc(method) => grpc::answer(app, visitor, method, request).await,
+            Door::Json(method) => Box::pin(gateway::answer(app, visitor, method, request)).await,
+            Door::V2(route) => Box::pin(route.answer(app, visitor, request)).await,
             Door::Health => Box::pin(maintenance::health(&app, request.uri())).await,
         }
     }

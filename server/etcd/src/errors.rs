@@ -1,5 +1,9 @@
 //! ⑦ From a [`Fault`] to etcd's errors. Clients compare their texts letter by letter, and repeat a write by them.
 
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+
 use coracle_api::{Code, Effect};
 use coracle_app::etcd::lease;
 use coracle_app::{Fact, Fault};
@@ -11,6 +15,7 @@ use crate::call::MESSAGE_BYTES;
 
 pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 pub const NO_LEASE: &str = "etcdserver: requested lease not found";
+const NO_SPACE: &str = "mvcc: database space exceeded";
 
 /// An error with the text that etcd has for it.
 pub fn etcd(code: Grpc, text: &str) -> Status {
@@ -25,6 +30,11 @@ pub fn no_leader() -> Status {
     etcd(Grpc::Unavailable, "no leader")
 }
 
+/// Also what is said to who has no token.
+pub fn nameless() -> Status {
+    invalid("user name is empty")
+}
+
 /// A message of so many bytes is over the limit.
 pub fn too_long(bytes: usize) -> Status {
     Status::resource_exhausted(format!(
@@ -37,7 +47,42 @@ pub fn unsupported(instead: &str) -> Status {
     Status::unimplemented(format!("coracle: {instead}"))
 }
 
+/// The fault behind a status, for the audit log. It is not sent.
+#[derive(Debug)]
+struct Cause(Fault);
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.detail)
+    }
+}
+
+impl Error for Cause {}
+
+pub fn because(mut status: Status, fault: &Fault) -> Status {
+    status.set_source(Arc::new(Cause(fault.clone())));
+    status
+}
+
+pub fn cause(status: &Status) -> Option<&Fault> {
+    status.source()?.downcast_ref().map(|Cause(fault)| fault)
+}
+
+/// As the audit log calls it.
+pub fn code(status: &Status) -> Code {
+    match (cause(status), status.code()) {
+        (Some(fault), _) => fault.code,
+        (None, Grpc::Unimplemented) => Code::NotImplemented,
+        (None, _) => Code::InvalidArgument,
+    }
+}
+
 pub fn status(fault: &Fault) -> Status {
+    because(worded(fault), fault)
+}
+
+/// The same without its cause.
+pub fn worded(fault: &Fault) -> Status {
     let has = |name, value: &str| fault.facts.contains(&(name, Fact::Text(value.to_owned())));
     match fault.code {
         _ if lease::is_gone(fault) => Status::not_found(NO_LEASE),
@@ -45,6 +90,11 @@ pub fn status(fault: &Fault) -> Status {
         Code::InvalidArgument if fault.argument == Some("revision") => {
             etcd(Grpc::OutOfRange, "mvcc: required revision is a future revision")
         }
+        Code::Unauthenticated => etcd(Grpc::Unauthenticated, "invalid auth token"),
+        Code::PermissionDenied => etcd(Grpc::PermissionDenied, "permission denied"),
+        Code::UserNotFound => etcd(Grpc::FailedPrecondition, "user name not found"),
+        Code::RoleNotFound => etcd(Grpc::FailedPrecondition, "role name not found"),
+        Code::LastAdmin => invalid("invalid auth management"),
         Code::KeyNotFound => invalid("key not found"),
         // Only here does a client choose the id of a session.
         Code::Internal if fault.facts.iter().any(|(name, _)| *name == "session") => {
@@ -53,12 +103,13 @@ pub fn status(fault: &Fault) -> Status {
         Code::AlreadyExists => etcd(Grpc::FailedPrecondition, "Peer URLs already exists"),
         Code::MemberNotFound => etcd(Grpc::NotFound, "member not found"),
         Code::WouldLoseQuorum => etcd(Grpc::Unavailable, "unhealthy cluster"),
-        Code::QuotaExceeded | Code::DiskFull => {
-            etcd(Grpc::ResourceExhausted, "mvcc: database space exceeded")
-        }
-        Code::Overloaded | Code::TooManyWaiters | Code::TooManyStreams => {
-            etcd(Grpc::ResourceExhausted, "too many requests")
-        }
+        Code::QuotaExceeded | Code::DiskFull => etcd(Grpc::ResourceExhausted, NO_SPACE),
+        Code::LimitReached if has("limit", "bytes") => etcd(Grpc::ResourceExhausted, NO_SPACE),
+        Code::Overloaded
+        | Code::TooManyWaiters
+        | Code::TooManyStreams
+        | Code::RateLimited
+        | Code::LimitReached => etcd(Grpc::ResourceExhausted, "too many requests"),
         Code::TooLarge if has("limit", "body_bytes") => invalid("request is too large"),
         Code::NotImplemented => etcd(Grpc::FailedPrecondition, "not capable"),
         // Who is told of no leader takes it that nothing was done.

@@ -2,25 +2,29 @@
 
 mod documents;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use coracle_app::App;
-use coracle_store::Principal;
+use coracle_app::access::Visitor;
 use futures::{StreamExt, future};
 use http::{HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
 use serde_json::json;
 use tonic::Status;
 
-use crate::call::{Answer, Call, Dialect, Said};
-use crate::errors::http_status;
-use crate::message::{Request, Response, read_body, streamed, whole};
-use crate::methods::{Answers, Method, Run};
+use crate::call::{Answer, Dialect, Said};
+use crate::errors::{cause, http_status};
+use crate::intake::Intake;
+use crate::message::{Request, Response, read_body, streamed, whole, with_retry};
+use crate::methods::{Answers, Method, Requests};
+use crate::serve::{Arrival, Input, Served};
 
 pub const JSON: &str = "application/json";
 
 pub async fn answer(
     app: App,
-    principal: Principal,
+    visitor: Arc<Visitor>,
     method: Option<&'static Method>,
     request: Request,
 ) -> Response {
@@ -31,24 +35,25 @@ pub async fn answer(
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
         return response;
     }
-    run(app, principal, method, request).await.unwrap_or_else(|status| refusal(&status))
+    let arrival = Arrival::new(app.clone(), visitor, method, Dialect::Json, request.headers());
+    match arrival.serve(Documents(app, request.into_body())).await {
+        Ok(Served::One(answer)) => whole(StatusCode::OK, JSON, answer),
+        Ok(Served::Stream(answers)) => lines(answers),
+        Err(status) => refusal(&status),
+    }
 }
 
-async fn run(app: App, principal: Principal, method: &Method, request: Request) -> Answer<Response> {
-    let needs_leader = request.headers().get("grpc-metadata-hasleader").is_some_and(|value| value == "true");
-    let call = Call::admit(app.clone(), principal, method, Dialect::Json, needs_leader)?;
-    let body = request.into_body();
-    Ok(match method.run {
-        Run::Once(run) => whole(StatusCode::OK, JSON, run(call, read_body(&app, body).await.said()?).await?),
-        Run::Answers(run) => lines(run(call, read_body(&app, body).await.said()?).await?),
-        Run::Both(run) => {
-            let load = body.load.clone();
-            lines(run(
-                call,
-                documents::split(body.into_data_stream()).inspect(move |_| load.clear()).boxed(),
-            )?)
-        }
-    })
+struct Documents(App, Intake);
+
+impl Input for Documents {
+    async fn one(self) -> Answer<Bytes> {
+        read_body(&self.0, self.1).await.said()
+    }
+
+    fn all(self) -> Requests {
+        let load = self.1.load.clone();
+        documents::split(self.1.into_data_stream()).inspect(move |_| load.clear()).boxed()
+    }
 }
 
 /// Each answer on a line, and in a piece of its own: some clients take a chunk for a document.
@@ -79,5 +84,5 @@ fn lines(answers: Answers) -> Response {
 fn refusal(status: &Status) -> Response {
     let body =
         json!({"error": status.message(), "code": i32::from(status.code()), "message": status.message()});
-    whole(http_status(status.code()), JSON, body.to_string())
+    with_retry(whole(http_status(status.code()), JSON, body.to_string()), cause(status))
 }

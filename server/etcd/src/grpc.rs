@@ -1,8 +1,10 @@
 //! ① ⑦ The door for gRPC. tonic frames the messages; they pass it as bytes, so that it is compiled once for all methods.
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, Bytes};
 use coracle_app::App;
-use coracle_store::Principal;
+use coracle_app::access::Visitor;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
@@ -10,22 +12,22 @@ use tonic::codec::{BufferSettings, Codec, CompressionEncoding, DecodeBuf, Decode
 use tonic::server::{Grpc, StreamingService};
 use tonic::{Code, Status, Streaming};
 
-use crate::call::{Answer, Call, Dialect, MESSAGE_BYTES};
+use crate::call::{Answer, Dialect, MESSAGE_BYTES};
 use crate::errors;
 use crate::intake::Load;
 use crate::message::{Request, Response};
-use crate::methods::{Answers, Method, Run};
+use crate::methods::{Answers, Method, Requests};
+use crate::serve::{Arrival, Input, Served};
 
 pub async fn answer(
     app: App,
-    principal: Principal,
+    visitor: Arc<Visitor>,
     method: Option<&'static Method>,
     request: Request,
 ) -> Response {
-    let needs_leader = request.headers().get("hasleader").is_some_and(|value| value == "true");
     let unknown = || Status::unimplemented(format!("unknown method {}", request.uri().path()));
-    let serving = method.ok_or_else(unknown).and_then(|method| {
-        Ok((Call::admit(app, principal, method, Dialect::Protobuf, needs_leader)?, &method.run))
+    let serving = method.ok_or_else(unknown).map(|method| {
+        (Arrival::new(app.clone(), visitor, method, Dialect::Protobuf, request.headers()), app)
     });
     let mut grpc =
         Grpc::new(Raw).accept_compressed(CompressionEncoding::Gzip).max_decoding_message_size(MESSAGE_BYTES);
@@ -41,7 +43,7 @@ pub async fn answer(
 }
 
 /// One call, or why it is refused.
-struct Service(Option<Answer<(Call, &'static Run)>>, Load);
+struct Service(Option<Answer<(Arrival, App)>>, Load);
 
 impl StreamingService<Bytes> for Service {
     type Response = Vec<u8>;
@@ -50,24 +52,36 @@ impl StreamingService<Bytes> for Service {
 
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
         let serving = self.0.take().unwrap_or_else(|| Err(Status::internal("called twice")));
-        let (mut requests, load) = (request.into_inner().map_err(too_large), self.1.clone());
+        let (stream, load) = (request.into_inner(), self.1.clone());
         let answers = async move {
-            let (call, run) = serving?;
-            let patience = call.app.config.body_timeout.as_duration();
-            let mut one = async || match tokio::time::timeout(patience, requests.next()).await {
-                Ok(first) => first.unwrap_or_else(|| Err(Status::internal("the request has no message"))),
-                Err(_) => Err(Status::deadline_exceeded("the request did not come in time")),
-            };
-            match run {
-                Run::Once(run) => {
-                    let message = load.unpacked(&call.app, one().await?)?;
-                    Ok(stream::iter([Ok(run(call, message).await?)]).boxed())
-                }
-                Run::Answers(run) => run(call, one().await?).await,
-                Run::Both(run) => run(call, requests.inspect(move |_| load.clear()).boxed()),
-            }
+            let (arrival, app) = serving?;
+            Ok(tonic::Response::new(match arrival.serve(Messages { app, stream, load }).await? {
+                Served::One(answer) => stream::iter([Ok(answer)]).boxed(),
+                Served::Stream(answers) => answers,
+            }))
         };
-        answers.map(|answers| answers.map(tonic::Response::new)).boxed()
+        answers.boxed()
+    }
+}
+
+struct Messages {
+    app: App,
+    stream: Streaming<Bytes>,
+    load: Load,
+}
+
+impl Input for Messages {
+    async fn one(mut self) -> Answer<Bytes> {
+        match tokio::time::timeout(self.app.config.body_timeout.as_duration(), self.stream.next()).await {
+            Ok(Some(first)) => self.load.unpacked(&self.app, first.map_err(too_large)?),
+            Ok(None) => Err(Status::internal("the request has no message")),
+            Err(_) => Err(Status::deadline_exceeded("the request did not come in time")),
+        }
+    }
+
+    fn all(self) -> Requests {
+        let Self { stream, load, .. } = self;
+        stream.map_err(too_large).inspect(move |_| load.clear()).boxed()
     }
 }
 

@@ -5,6 +5,7 @@ mod asked;
 use bytes::Bytes;
 use coracle_api::Code;
 use coracle_app::etcd::kv;
+use coracle_store::access::Verb;
 use coracle_store::etcd::{Found, Keys, Step, Stepped, Transacted, Transaction};
 use coracle_store::{Key, Record, Revision};
 use futures::{Stream, stream};
@@ -25,6 +26,7 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 
 pub async fn range(call: Call, request: RangeRequest) -> Answer<RangeResponse> {
     let query = asked::query(&request)?;
+    call.demand(|| Verb::Read.on(query.keys.names())).await.said()?;
     let (found, revision) =
         kv::range(&call.app, &call.caller(), &query, request.serializable).await.said()?;
     Ok(ranged(call.header(revision), &found))
@@ -36,6 +38,7 @@ pub async fn range_stream(
     request: RangeRequest,
 ) -> Answer<impl Stream<Item = Answer<RangeStreamResponse>>> {
     let (query, place) = (asked::query(&request)?, call.app.open_stream().said()?);
+    call.demand(|| Verb::Read.on(query.keys.names())).await.said()?;
     let (found, revision) =
         kv::range(&call.app, &call.caller(), &query, request.serializable).await.said()?;
     let Found { items, more, count } = found;
@@ -81,19 +84,32 @@ fn odd() -> Status {
 
 pub async fn txn(call: Call, request: TxnRequest) -> Answer<TxnResponse> {
     let transaction = asked::transaction(&request)?;
-    if transaction.has(&|step| !matches!(step, Step::Range(_))) {
+    let has = |is: fn(&Step) -> bool| transaction.has(&is);
+    let writes = has(|step| !matches!(step, Step::Range(_)));
+    call.pass.count_request(&call.app, || writes && !has(|step| !matches!(step, Step::Delete(..)))).said()?;
+    if writes {
         writable(&request)?;
+        let (done, revision) = kv::transact(&call.app, call.caller(), transaction, false).await.said()?;
+        return Ok(transacted(call.header(revision), &done));
     }
     let mut operations = request.success.iter().chain(&request.failure);
     let is_local =
         operations.all(|operation| operation.range.as_ref().is_some_and(|range| range.serializable));
     // Comparisons alone are no serializable read: nobody has said so.
     let is_local = is_local && !(request.success.is_empty() && request.failure.is_empty());
-    let (done, revision) = kv::transact(&call.app, call.caller(), transaction, is_local).await.said()?;
+    let judged = || call.pass.check_etcd(&call.app, &transaction).said();
+    // A no is never of the past.
+    if !call.pass.is_stranger() && judged().is_err() {
+        Box::pin(call.pass.confirm(&call.app)).await.said()?;
+        judged()?;
+    }
+    let read = kv::read(&call.app, &call.caller(), &transaction, is_local).await;
+    let (done, revision) = judged().and(read.said())?;
     Ok(transacted(call.header(revision), &done))
 }
 
 pub async fn compact(call: Call, request: RevisionRequest) -> Answer<Bare> {
+    call.note(|| format!("revision={}", request.revision));
     let floor = u64::try_from(request.revision).map_err(|_| Status::out_of_range(errors::COMPACTED))?;
     let revision = kv::compact(&call.app, call.caller(), Revision(floor)).await.said()?;
     Ok(Bare { header: call.header(revision) })
@@ -101,6 +117,7 @@ pub async fn compact(call: Call, request: RevisionRequest) -> Answer<Bare> {
 
 /// Coracle's own: for who brings keys over from an etcd whose revisions clients still have.
 pub async fn leap(call: Call, request: LeapRequest) -> Answer<Bare> {
+    call.note(|| format!("revision={} dry_run={}", request.revision, request.dry_run));
     let to = Revision(request.revision.try_into().unwrap_or_default());
     let revision = if request.dry_run {
         kv::try_leap(&call.app, &call.caller(), to).await

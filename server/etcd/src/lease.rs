@@ -1,8 +1,11 @@
 //! ① ⑦ The service Lease. Times are whole seconds.
 
 use bytes::Bytes;
+use coracle_api::Code::PermissionDenied;
+use coracle_app::access::Want;
 use coracle_app::etcd::lease;
 use coracle_app::rest::{Leave, Woken};
+use coracle_store::access::{Names, Use, Verb};
 use coracle_store::etcd::LONGEST_TTL;
 use coracle_store::{Millis, SessionId};
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt, future, stream};
@@ -46,7 +49,9 @@ pub fn keep_alive(
     let renew = move |Lease { id }| {
         let call = call.clone();
         async move {
-            let ttl = lease::renew(&call.app, &call.caller(), session(id)).await.said()?;
+            let may = call.pass.is_stranger() || Box::pin(may_renew(&call, session(id))).await?;
+            let ttl =
+                if may { lease::renew(&call.app, &call.caller(), session(id)).await.said()? } else { None };
             Ok(Granted {
                 header: call.header_now(),
                 id,
@@ -70,11 +75,25 @@ pub fn keep_alive(
     Ok(both.take_while(|answer| future::ready(answer.is_some())).filter_map(future::ready))
 }
 
+/// One that the caller may not keep alive is as one that has ended: an error would end the renewals of all others.
+async fn may_renew(call: &Call, id: SessionId) -> Answer<bool> {
+    match call.pass.another().demand(&call.app, Want::Session(id, Use::Renew)).await {
+        Err(fault) if lease::is_gone(&fault) => Ok(false),
+        Err(fault) if fault.code == PermissionDenied => Ok(!call.refused(&fault)),
+        demanded => demanded.said().map(|()| true),
+    }
+}
+
 pub async fn time_to_live(call: Call, request: TimeToLiveRequest) -> Answer<TimeToLiveResponse> {
-    let living = lease::read(&call.app, &call.caller(), session(request.id), request.keys).await.said()?;
+    let living =
+        lease::read(&call.app, &call.caller(), &call.pass, session(request.id), request.keys).await.said()?;
     let gone =
         TimeToLiveResponse { header: call.header_now(), id: request.id, ttl: -1, ..Default::default() };
     let Some(lease::Living { ttl, left, keys }) = living else { return Ok(gone) };
+    let sight = call.pass.sight();
+    for key in keys.iter().filter(|key| !sight.reads(|| Some(Names::One((*key).clone())))) {
+        call.demand(|| Verb::Read.on(Names::One(key.clone()))).await.said()?;
+    }
     Ok(TimeToLiveResponse {
         // Some of its time has always passed.
         ttl: left.as_secs().min(ttl.0.saturating_sub(1) / 1000).cast_signed(),
@@ -85,7 +104,7 @@ pub async fn time_to_live(call: Call, request: TimeToLiveRequest) -> Answer<Time
 }
 
 pub async fn leases(call: Call, _: Nothing) -> Answer<LeasesResponse> {
-    let ids = lease::all(&call.app, &call.caller()).await.said()?;
+    let ids = lease::all(&call.app, &call.caller(), &call.pass).await.said()?;
     let leases = ids.into_iter().map(|id| Lease { id: id.0.cast_signed() }).collect();
     Ok(LeasesResponse { header: call.header_now(), leases })
 }

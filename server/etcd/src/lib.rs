@@ -5,11 +5,13 @@
 mod call;
 mod door;
 mod errors;
+mod gate;
 mod gateway;
 mod grpc;
 mod intake;
 mod message;
 mod methods;
+mod serve;
 mod wire;
 
 mod auth;

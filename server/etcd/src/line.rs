@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use coracle_api::Code;
 use coracle_app::Fault;
+use coracle_app::access::Want;
 use coracle_app::etcd::lease::is_gone;
 use coracle_app::etcd::line::{self, Observer, Place, Turn};
+use coracle_store::access::{Use, Verb};
 use coracle_store::{Key, Record, Revision, Value};
 use futures::{Stream, stream};
 use tonic::Status;
@@ -24,8 +26,21 @@ fn status(fault: &Fault) -> Status {
     }
 }
 
+async fn demand(call: &Call, verb: Verb, name: &[u8]) -> Answer<()> {
+    call.demand(|| verb.on(line::line(name).names())).await.said()
+}
+
+/// All is demanded before the log is asked: nobody judges what is taken back for a caller that leaves.
 async fn wait(call: &mut Call, request: &LineRequest, value: Option<Value>) -> Answer<Turn> {
     kv::writable(request)?;
+    demand(call, Verb::Write, &request.name).await?;
+    demand(call, Verb::Read, &request.name).await?;
+    if let Some(lease) = kv::lease(request.lease) {
+        call.pass
+            .demand(&call.app, Want::Session(lease, Use::Claim))
+            .await
+            .map_err(|fault| status(&fault))?;
+    }
     call.leave_place();
     let waited = line::wait(&call.app, call.caller(), &request.name, kv::lease(request.lease), value);
     waited.await.map_err(|fault| status(&fault))
@@ -77,11 +92,13 @@ pub async fn resign(call: Call, request: ProclaimRequest) -> Answer<Bare> {
 }
 
 pub async fn leader(call: Call, request: LineRequest) -> Answer<LeaderResponse> {
+    demand(&call, Verb::Read, &request.name).await?;
     let (first, revision) = line::first(&call.app, &call.caller(), &request.name).await.said()?;
     Ok(led(&call, &first.ok_or_else(|| Status::unknown("election: no leader"))?, revision))
 }
 
 pub async fn observe(call: Call, request: LineRequest) -> Answer<impl Stream<Item = Answer<LeaderResponse>>> {
+    demand(&call, Verb::Read, &request.name).await?;
     let observer = Observer::open(&call.app, &call.caller(), &request.name).await.said()?;
     let observer = observer.with_leader(call.needs_leader);
     Ok(stream::try_unfold((call, observer), |(call, mut observer)| async move {

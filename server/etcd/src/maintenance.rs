@@ -1,5 +1,6 @@
 //! ① ⑦ The service Maintenance, and the checks of health.
 
+use coracle_app::access::Ending;
 use coracle_app::etcd::{VERSION, kv};
 use coracle_app::{App, cluster, health, member};
 use coracle_store::Revision;
@@ -8,6 +9,7 @@ use serde_json::json;
 
 use crate::call::{Answer, Call, Said};
 use crate::errors;
+use crate::gate::Access;
 use crate::gateway::JSON;
 use crate::message::{Response, whole};
 use crate::wire::cluster::{
@@ -32,30 +34,38 @@ pub async fn status(call: Call, _: Nothing) -> Answer<StatusResponse> {
     let leaderless = status.leader.is_none().then(|| errors::no_leader().message().to_owned());
     let alarms =
         alarms(&call.app).into_iter().map(|(_, name)| format!("memberID:{} alarm:{name} ", status.id));
+    let sees_counts = call.sees_counts();
+    let count = |count: u64| if sees_counts { count } else { 0 };
     // Tools divide by it.
-    let size = status.live_bytes.max(1).cast_signed();
+    let size = count(status.live_bytes).max(1).cast_signed();
     Ok(StatusResponse {
         header: call.header_now(),
         version: VERSION.to_owned(),
         db_size: size,
         leader: status.leader.unwrap_or_default(),
-        raft_index: status.committed,
+        raft_index: count(status.committed),
         raft_term: status.term,
-        raft_applied_index: status.applied,
+        raft_applied_index: count(status.applied),
         errors: leaderless.into_iter().chain(alarms).collect(),
         db_size_in_use: size,
         is_learner: member::read(&call.app, status.id).is_ok_and(|own| !own.voter),
         storage_version: VERSION.to_owned(),
-        db_size_quota: status.settings.quota_bytes.try_into().unwrap_or(i64::MAX),
+        db_size_quota: count(status.settings.quota_bytes).try_into().unwrap_or(i64::MAX),
         downgrade_info: Some(Nothing {}),
     })
 }
 
 pub async fn alarm(call: Call, request: AlarmRequest) -> Answer<AlarmResponse> {
+    if request.action != 0 {
+        call.administer(Access::Rescues).await.said()?;
+    }
     let mut found = alarms(&call.app);
     match request.action {
         0 => found.retain(|(alarm, _)| [0, *alarm].contains(&request.alarm)),
-        2 => found.clear(),
+        2 => {
+            call.audit("action=DEACTIVATE", Ending::Done(call.app.revision()));
+            found.clear();
+        }
         _ => return Err(errors::unsupported("alarms come and go with their causes")),
     }
     let alarms = found.into_iter().map(|(alarm, _)| Alarm { member: call.app.id(), alarm }).collect();
@@ -103,8 +113,11 @@ pub async fn health(app: &App, uri: &Uri) -> Response {
     let alarm = alarms(app).into_iter().find(|(_, name)| !has(&format!("exclude={name}")));
     // These two are the alarms.
     let mut others = checks.into_iter().filter(|(name, _)| !["space", "hash"].contains(name));
-    let reason =
-        alarm.map(|(_, name)| format!("ALARM {name}")).or_else(|| others.find_map(|(_, wrong)| wrong));
+    // Anybody may ask: a closed cluster says only which check fails.
+    let told = |(name, wrong): (&str, Option<String>)| {
+        wrong.map(|it| if app.is_closed() { name.to_owned() } else { it })
+    };
+    let reason = alarm.map(|(_, name)| format!("ALARM {name}")).or_else(|| others.find_map(told));
     let status = if reason.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     let body = json!({"health": reason.is_none().to_string(), "reason": reason.unwrap_or_default()});
     whole(status, JSON, body.to_string())

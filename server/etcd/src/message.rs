@@ -37,6 +37,14 @@ pub fn streamed(content_type: &'static str, pieces: impl Stream<Item = Bytes> + 
     typed(content_type, StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece)))).boxed_unsync())
 }
 
+/// Say when to come again, if a limit of the caller is the cause of an answer.
+pub fn with_retry(mut response: Response, cause: Option<&Fault>) -> Response {
+    if cause.is_some_and(|fault| matches!(fault.code, Code::RateLimited | Code::LimitReached)) {
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    response
+}
+
 fn typed(content_type: &'static str, body: Body) -> Response {
     let mut response = Response::new(body);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));

@@ -1,11 +1,16 @@
-//! ① Every method of version 3, one row each: its path for gRPC, its path for JSON, and what answers it.
+//! ① Every method of version 3, one row each: its path for gRPC, its path for JSON, what answers it, and what it needs.
+//!
+//! A row that does not say what it needs is for administrators.
 
 use bytes::Bytes;
+use coracle_store::access::Verb::{Configure, Read};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 
+use crate::auth::{roles, users};
 use crate::call::{Answer, Call};
+use crate::gate::Access::{self, Anybody, Cluster, Inspects, Reads, Rescues, Unasked, Writes};
 use crate::{auth, cluster, kv, lease, line, maintenance, snapshot, watch};
 
 /// Messages in the dialect of their call. The first error is the last of them.
@@ -16,6 +21,7 @@ pub struct Method {
     pub grpc: &'static str,
     pub json: &'static str,
     pub run: Run,
+    pub access: Access,
 }
 
 pub enum Run {
@@ -52,62 +58,67 @@ macro_rules! run {
 }
 
 macro_rules! methods {
-    ($($grpc:literal $json:literal $kind:ident $run:path;)*) => {
-        static METHODS: &[Method] = &[$(Method { grpc: $grpc, json: $json, run: run!($kind $run) },)*];
+    ($($grpc:literal $json:literal $kind:ident $run:path $(, $access:expr)?;)*) => {
+        static METHODS: &[Method] = &[$(Method {
+            grpc: $grpc,
+            json: $json,
+            run: run!($kind $run),
+            access: [$($access,)? Access::Administers][0],
+        },)*];
     };
 }
 
 methods! {
-    "/etcdserverpb.KV/Range" "/v3/kv/range" once kv::range;
-    "/etcdserverpb.KV/Put" "/v3/kv/put" once kv::put;
-    "/etcdserverpb.KV/Txn" "/v3/kv/txn" once kv::txn;
-    "/etcdserverpb.KV/DeleteRange" "/v3/kv/deleterange" once kv::delete;
-    "/etcdserverpb.KV/Compact" "/v3/kv/compaction" once kv::compact;
-    "/etcdserverpb.KV/RangeStream" "" answers kv::range_stream;
-    "/etcdserverpb.Watch/Watch" "/v3/watch" both watch::watch;
-    "/etcdserverpb.Lease/LeaseGrant" "/v3/lease/grant" once lease::grant;
-    "/etcdserverpb.Lease/LeaseRevoke" "/v3/lease/revoke" once lease::revoke;
-    "/etcdserverpb.Lease/LeaseKeepAlive" "/v3/lease/keepalive" both lease::keep_alive;
-    "/etcdserverpb.Lease/LeaseTimeToLive" "/v3/lease/timetolive" once lease::time_to_live;
-    "/etcdserverpb.Lease/LeaseLeases" "/v3/lease/leases" once lease::leases;
-    "/v3lockpb.Lock/Lock" "/v3/lock/lock" once line::lock;
-    "/v3lockpb.Lock/Unlock" "/v3/lock/unlock" once line::unlock;
-    "/v3electionpb.Election/Campaign" "/v3/election/campaign" once line::campaign;
-    "/v3electionpb.Election/Proclaim" "/v3/election/proclaim" once line::proclaim;
-    "/v3electionpb.Election/Leader" "/v3/election/leader" once line::leader;
-    "/v3electionpb.Election/Observe" "/v3/election/observe" answers line::observe;
-    "/v3electionpb.Election/Resign" "/v3/election/resign" once line::resign;
-    "/etcdserverpb.Cluster/MemberList" "/v3/cluster/member/list" once cluster::list;
+    "/etcdserverpb.KV/Range" "/v3/kv/range" once kv::range, Reads;
+    "/etcdserverpb.KV/Put" "/v3/kv/put" once kv::put, Writes;
+    "/etcdserverpb.KV/Txn" "/v3/kv/txn" once kv::txn, Writes;
+    "/etcdserverpb.KV/DeleteRange" "/v3/kv/deleterange" once kv::delete, Writes;
+    "/etcdserverpb.KV/Compact" "/v3/kv/compaction" once kv::compact, Cluster(Configure);
+    "/etcdserverpb.KV/RangeStream" "" answers kv::range_stream, Reads;
+    "/etcdserverpb.Watch/Watch" "/v3/watch" both watch::watch, Reads;
+    "/etcdserverpb.Lease/LeaseGrant" "/v3/lease/grant" once lease::grant, Writes;
+    "/etcdserverpb.Lease/LeaseRevoke" "/v3/lease/revoke" once lease::revoke, Writes;
+    "/etcdserverpb.Lease/LeaseKeepAlive" "/v3/lease/keepalive" both lease::keep_alive, Reads;
+    "/etcdserverpb.Lease/LeaseTimeToLive" "/v3/lease/timetolive" once lease::time_to_live, Reads;
+    "/etcdserverpb.Lease/LeaseLeases" "/v3/lease/leases" once lease::leases, Reads;
+    "/v3lockpb.Lock/Lock" "/v3/lock/lock" once line::lock, Writes;
+    "/v3lockpb.Lock/Unlock" "/v3/lock/unlock" once line::unlock, Writes;
+    "/v3electionpb.Election/Campaign" "/v3/election/campaign" once line::campaign, Writes;
+    "/v3electionpb.Election/Proclaim" "/v3/election/proclaim" once line::proclaim, Writes;
+    "/v3electionpb.Election/Leader" "/v3/election/leader" once line::leader, Reads;
+    "/v3electionpb.Election/Observe" "/v3/election/observe" answers line::observe, Reads;
+    "/v3electionpb.Election/Resign" "/v3/election/resign" once line::resign, Writes;
+    "/etcdserverpb.Cluster/MemberList" "/v3/cluster/member/list" once cluster::list, Anybody;
     "/etcdserverpb.Cluster/MemberAdd" "/v3/cluster/member/add" once cluster::add;
     "/etcdserverpb.Cluster/MemberRemove" "/v3/cluster/member/remove" once cluster::remove;
     "/etcdserverpb.Cluster/MemberPromote" "/v3/cluster/member/promote" once cluster::promote;
     "/etcdserverpb.Cluster/MemberUpdate" "/v3/cluster/member/update" once cluster::update;
-    "/etcdserverpb.Maintenance/Status" "/v3/maintenance/status" once maintenance::status;
-    "/etcdserverpb.Maintenance/Alarm" "/v3/maintenance/alarm" once maintenance::alarm;
-    "/etcdserverpb.Maintenance/Defragment" "/v3/maintenance/defragment" once maintenance::defragment;
-    "/etcdserverpb.Maintenance/Hash" "/v3/maintenance/hash" once maintenance::hash;
-    "/etcdserverpb.Maintenance/HashKV" "/v3/maintenance/hashkv" once maintenance::hash_kv;
-    "/etcdserverpb.Maintenance/Snapshot" "/v3/maintenance/snapshot" answers snapshot::snapshot;
+    "/etcdserverpb.Maintenance/Status" "/v3/maintenance/status" once maintenance::status, Reads;
+    "/etcdserverpb.Maintenance/Alarm" "/v3/maintenance/alarm" once maintenance::alarm, Reads;
+    "/etcdserverpb.Maintenance/Defragment" "/v3/maintenance/defragment" once maintenance::defragment, Rescues;
+    "/etcdserverpb.Maintenance/Hash" "/v3/maintenance/hash" once maintenance::hash, Cluster(Read);
+    "/etcdserverpb.Maintenance/HashKV" "/v3/maintenance/hashkv" once maintenance::hash_kv, Cluster(Read);
+    "/etcdserverpb.Maintenance/Snapshot" "/v3/maintenance/snapshot" answers snapshot::snapshot, Rescues;
     "/etcdserverpb.Maintenance/MoveLeader" "/v3/maintenance/transfer-leadership" once cluster::move_leader;
     "/etcdserverpb.Maintenance/Downgrade" "/v3/maintenance/downgrade" once maintenance::downgrade;
-    "/grpc.health.v1.Health/Check" "" once maintenance::check;
-    "/etcdserverpb.Auth/AuthStatus" "/v3/auth/status" once auth::status;
-    "/etcdserverpb.Auth/AuthDisable" "/v3/auth/disable" once auth::nothing;
+    "/grpc.health.v1.Health/Check" "" once maintenance::check, Unasked;
+    "/etcdserverpb.Auth/AuthStatus" "/v3/auth/status" once auth::status, Anybody;
+    "/etcdserverpb.Auth/AuthDisable" "/v3/auth/disable" once auth::disable;
     "/etcdserverpb.Auth/AuthEnable" "/v3/auth/enable" once auth::enable;
-    "/etcdserverpb.Auth/Authenticate" "/v3/auth/authenticate" once auth::authenticate;
-    "/etcdserverpb.Auth/UserList" "/v3/auth/user/list" once auth::nothing;
-    "/etcdserverpb.Auth/UserAdd" "/v3/auth/user/add" once auth::add;
-    "/etcdserverpb.Auth/UserGet" "/v3/auth/user/get" once auth::user;
-    "/etcdserverpb.Auth/UserDelete" "/v3/auth/user/delete" once auth::user;
-    "/etcdserverpb.Auth/UserChangePassword" "/v3/auth/user/changepw" once auth::user;
-    "/etcdserverpb.Auth/UserGrantRole" "/v3/auth/user/grant" once auth::user;
-    "/etcdserverpb.Auth/UserRevokeRole" "/v3/auth/user/revoke" once auth::user;
-    "/etcdserverpb.Auth/RoleList" "/v3/auth/role/list" once auth::nothing;
-    "/etcdserverpb.Auth/RoleAdd" "/v3/auth/role/add" once auth::add;
-    "/etcdserverpb.Auth/RoleGet" "/v3/auth/role/get" once auth::role;
-    "/etcdserverpb.Auth/RoleDelete" "/v3/auth/role/delete" once auth::role;
-    "/etcdserverpb.Auth/RoleGrantPermission" "/v3/auth/role/grant" once auth::role;
-    "/etcdserverpb.Auth/RoleRevokePermission" "/v3/auth/role/revoke" once auth::role;
+    "/etcdserverpb.Auth/Authenticate" "/v3/auth/authenticate" once auth::authenticate, Unasked;
+    "/etcdserverpb.Auth/UserList" "/v3/auth/user/list" once users::list, Inspects;
+    "/etcdserverpb.Auth/UserAdd" "/v3/auth/user/add" once users::add;
+    "/etcdserverpb.Auth/UserGet" "/v3/auth/user/get" once users::get, Reads;
+    "/etcdserverpb.Auth/UserDelete" "/v3/auth/user/delete" once users::delete;
+    "/etcdserverpb.Auth/UserChangePassword" "/v3/auth/user/changepw" once users::change_password;
+    "/etcdserverpb.Auth/UserGrantRole" "/v3/auth/user/grant" once users::grant;
+    "/etcdserverpb.Auth/UserRevokeRole" "/v3/auth/user/revoke" once users::revoke;
+    "/etcdserverpb.Auth/RoleList" "/v3/auth/role/list" once roles::list, Inspects;
+    "/etcdserverpb.Auth/RoleAdd" "/v3/auth/role/add" once roles::add;
+    "/etcdserverpb.Auth/RoleGet" "/v3/auth/role/get" once roles::get, Reads;
+    "/etcdserverpb.Auth/RoleDelete" "/v3/auth/role/delete" once roles::delete;
+    "/etcdserverpb.Auth/RoleGrantPermission" "/v3/auth/role/grant" once roles::grant;
+    "/etcdserverpb.Auth/RoleRevokePermission" "/v3/auth/role/revoke" once roles::revoke;
     "" "/v3/coracle/leap" once kv::leap;
 }
 
@@ -126,19 +137,24 @@ impl Method {
         matches!(self.json, "/v3/lock/lock" | "/v3/election/campaign")
     }
 
-    /// What gives something back or keeps it alive is taken even at overload, and so is what operators look at.
-    pub fn is_always_taken(&self) -> bool {
-        let verbs = [
-            "/deleterange",
-            "/compaction",
-            "/revoke",
-            "/keepalive",
-            "/unlock",
-            "/resign",
-            "/status",
-            "/alarm",
-        ];
+    pub fn is_watch(&self) -> bool {
+        self.json == "/v3/watch"
+    }
+
+    /// Whether it gives something back or keeps it alive: no limit of a caller refuses that.
+    pub fn frees(&self) -> bool {
+        let verbs = ["/deleterange", "/compaction", "/revoke", "/keepalive", "/unlock", "/resign"];
         verbs.iter().any(|verb| self.json.ends_with(verb))
+    }
+
+    /// At the gate, against the rate of its caller. A transaction counts itself, for it may only delete.
+    pub fn is_counted(&self) -> bool {
+        !self.frees() && self.json != "/v3/kv/txn"
+    }
+
+    /// What frees is taken even at overload, and so is what operators look at.
+    pub fn is_always_taken(&self) -> bool {
+        self.frees() || self.json.ends_with("/status") || self.json.ends_with("/alarm")
     }
 }
 

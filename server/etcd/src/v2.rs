@@ -6,13 +6,20 @@ mod error;
 mod form;
 mod keys;
 mod say;
+mod veil;
 
-use coracle_app::{App, etcd};
-use coracle_store::Principal;
+use std::sync::Arc;
+
+use coracle_app::access::{Proof, Visitor, admin};
+use coracle_app::{App, Fault, etcd};
+use coracle_store::access::{Kind, Verb};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::json;
 
-use crate::message::{Body, Request, Response, whole};
+use self::error::Error;
+use crate::gate::{Access, Guest};
+use crate::message::{Body, Request, Response, read_body, whole};
+use crate::serve::HEARING;
 
 const KEYS: &str = "/v2/keys";
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -57,46 +64,88 @@ impl Route {
         }
     }
 
-    pub async fn answer(self, app: App, principal: Principal, request: Request) -> Response {
+    /// What it needs, by the rest of its path. Clients look for the members before they say who they are.
+    fn access(self, rest: &str, only_reads: bool) -> Access {
+        match (self, rest, only_reads) {
+            (Self::Keys, _, false) => Access::Writes,
+            (Self::Keys, _, true) | (Self::Stats, "self", true) => Access::Reads,
+            (Self::Machines | Self::Members, _, true) | (Self::Auth, "enable", true) => Access::Anybody,
+            (Self::Stats, _, true) => Access::Cluster(Verb::Read),
+            _ => Access::Inspects,
+        }
+    }
+
+    pub async fn answer(self, app: App, visitor: Arc<Visitor>, request: Request) -> Response {
+        let mut guest = Guest::new(app, visitor, self.name());
         let is_head = request.method() == http::Method::HEAD;
         let mut response = if !self.methods().split(',').any(|method| request.method() == method) {
             let mut response = whole(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
             response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(self.methods()));
             response
-        } else if self == Self::Keys {
-            keys::answer(&app, principal, request).await.unwrap_or_else(|error| error.response())
         } else {
-            if matches!(self, Self::Members | Self::Machines) {
-                coracle_app::member::await_urls(&app).await;
-            }
-            let rest = request.uri().path()[self.name().len()..].trim_matches('/');
-            self.look(&app, rest, request.method().is_safe())
+            self.serve(&mut guest, request).await.unwrap_or_else(|error| {
+                error.fault.as_ref().inspect(|fault| _ = guest.refused(fault));
+                error.response()
+            })
         };
-        if let Ok(id) = cluster::id(etcd::speaker(&app).cluster).try_into() {
+        if let Ok(id) = cluster::id(etcd::speaker(&guest.app).cluster).try_into() {
             response.headers_mut().insert("x-etcd-cluster-id", id);
         }
         if is_head { response.map(|_| Body::default()) } else { response }
     }
 
+    async fn serve(self, guest: &mut Guest, request: Request) -> Result<Response, Error> {
+        let (head, body) = request.into_parts();
+        let (rest, only_reads) =
+            (head.uri.path()[self.name().len()..].trim_matches('/'), head.method.is_safe());
+        let (access, frees) = (self.access(rest, only_reads), || head.method == http::Method::DELETE);
+        let overloaded = || Fault::new(coracle_api::Code::Overloaded, "this node has too many requests");
+        // It is given back with the head of the answer: who waits has a place of another kind.
+        let _place = guest.app.admit(|| frees() || self != Self::Keys).ok_or_else(overloaded)?;
+        let proof = Proof::of(head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
+        if let Err(fault) = guest.enter(access, &proof, frees).await {
+            let _ = tokio::time::timeout(HEARING, read_body(&guest.app, body)).await;
+            return Err(fault.into());
+        }
+        if matches!(self, Self::Members | Self::Machines) {
+            coracle_app::member::await_urls(&guest.app).await;
+        }
+        let answer = if self == Self::Keys {
+            keys::answer(guest, &head, body).await
+        } else {
+            Ok(self.look(guest, rest, only_reads))
+        };
+        if access.reads() {
+            guest.pass.check(&guest.app)?;
+        }
+        answer
+    }
+
     /// All but keys: what this node knows without asking another.
-    fn look(self, app: &App, rest: &str, only_reads: bool) -> Response {
+    fn look(self, guest: &Guest, rest: &str, only_reads: bool) -> Response {
+        let app = &guest.app;
+        let has_none = |kind| admin::look(app, |view, _| admin::names(view, kind, None, 1).is_empty());
         let ok = |body| say::json(StatusCode::OK, &body);
         match (self, rest) {
             (Self::Members, _) if !only_reads => message(
                 StatusCode::NOT_IMPLEMENTED,
                 "members are changed by `coracle cluster` or by the v3 API, and not by v2",
             ),
-            (Self::Machines, "") => whole(StatusCode::OK, TEXT, cluster::machines(app)),
-            (Self::Members, "") => ok(cluster::members(app)),
-            (Self::Members, "leader") => cluster::leader(app)
+            (Self::Machines, "") => whole(StatusCode::OK, TEXT, cluster::machines(guest)),
+            (Self::Members, "") => ok(cluster::members(guest)),
+            (Self::Members, "leader") => cluster::leader(guest)
                 .map_or_else(|| message(StatusCode::SERVICE_UNAVAILABLE, "During election"), ok),
-            (Self::Stats, "self") => ok(cluster::own(app)),
+            (Self::Stats, "self") => ok(cluster::own(app, guest.sees_counts())),
             (Self::Stats, "store") => ok(cluster::store(app)),
             (Self::Stats, "leader") => cluster::followers(app)
                 .map_or_else(|| message(StatusCode::FORBIDDEN, "not current leader"), ok),
-            (Self::Auth, "enable") if only_reads => ok(json!({"enabled": false})),
-            (Self::Auth, "users" | "roles") if only_reads => ok(json!({rest: null})),
-            (Self::Auth, _) => message(StatusCode::NOT_IMPLEMENTED, "auth: there are no users and roles"),
+            (Self::Auth, "enable") if only_reads => ok(json!({"enabled": app.is_closed()})),
+            (Self::Auth, "users") if only_reads && has_none(Kind::User) => ok(json!({rest: null})),
+            (Self::Auth, "roles") if only_reads && has_none(Kind::Role) => ok(json!({rest: null})),
+            (Self::Auth, _) => message(
+                StatusCode::NOT_IMPLEMENTED,
+                "auth: users and roles are read and changed by /v1/auth or by the v3 API, and not by v2",
+            ),
             _ => message(StatusCode::NOT_FOUND, "Not found"),
         }
     }

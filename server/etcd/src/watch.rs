@@ -1,9 +1,14 @@
 //! ① ⑦ The service Watch: requests begin and end watches, and what those tell goes out on the one stream.
 
+mod access;
+
 use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::task::Poll;
 
 use bytes::Bytes;
 use coracle_api::Code;
+use coracle_app::access::{Pass, Vigil};
 use coracle_app::etcd::kv::floor;
 use coracle_app::etcd::watch::{Told, Wanted, Watches};
 use coracle_store::etcd::Keys;
@@ -16,6 +21,8 @@ use crate::wire::kv::KeyValue;
 use crate::wire::watch::{Create, Event, WatchRequest, WatchResponse};
 use crate::{errors, kv};
 
+pub use access::turn_away;
+
 /// The id in an answer that is for all watches, or for one that was not begun.
 const NO_WATCH: i64 = -1;
 /// Bytes of changes that are told together to a client that takes them in fragments.
@@ -27,15 +34,22 @@ pub fn watch(
 ) -> Answer<impl Stream<Item = Answer<WatchResponse>> + Send> {
     let beat = call.app.config.etcd_progress_interval.as_duration();
     let watches = Watches::open(&call.app, Some(beat)).said()?.with_leader(call.needs_leader);
-    let open = Open { call, watches, forms: BTreeMap::new(), next_id: 0, unsent: VecDeque::new() };
+    let vigil = (!call.pass.is_stranger()).then(|| Vigil::new(&call.app, call.pass.clone()));
+    let open = Open { call, vigil, watches, forms: BTreeMap::new(), next_id: 0, unsent: VecDeque::new() };
     Ok(stream::try_unfold((open, requests.fuse()), |(mut open, mut requests)| async move {
         loop {
             if let Some(response) = open.unsent.pop_front() {
-                return Ok(Some((response, (open, requests))));
+                // The state shows a change before anybody is woken by it.
+                if response.events.is_empty() || open.goes_on(response.watch_id)? {
+                    return Ok(Some((response, (open, requests))));
+                }
+                continue;
             }
+            let due = poll_fn(|context| open.vigil.as_mut().map_or(Poll::Pending, |it| it.poll_due(context)));
             // A client that has no more to say still listens.
             tokio::select! {
                 biased;
+                () = due => open.review().await?,
                 Some(request) = requests.next() => open.take(request?).await?,
                 told = open.watches.next() => open.tell(told.said()?),
             }
@@ -45,6 +59,8 @@ pub fn watch(
 
 struct Open {
     call: Call,
+    /// Over the passes of the watches. A stranger has only that of its stream.
+    vigil: Option<Vigil>,
     watches: Watches,
     forms: BTreeMap<i64, Form>,
     /// The first that may be free for a watch that names none.
@@ -53,11 +69,12 @@ struct Open {
 }
 
 /// How a watch wants its events.
-#[derive(Clone, Copy, Default)]
 struct Form {
     /// Those behind this revision say what their key was. At the compacted one etcd cannot, and Kubernetes counts on that.
     previous_after: Option<Revision>,
     in_fragments: bool,
+    /// Its own, so that it ends alone.
+    pass: Pass,
 }
 
 impl Open {
@@ -89,6 +106,10 @@ impl Open {
         let refused = |why: &str| Ok(WatchResponse { cancel_reason: why.to_owned(), ..refusal });
         let keys = kv::keys(if create.key.is_empty() { &[0] } else { &create.key }, &create.range_end)?;
         let Ok(from) = u64::try_from(create.start_revision) else { return refused(errors::COMPACTED) };
+        let pass = match self.admit(&keys).await {
+            Ok(pass) => pass,
+            Err(fault) => return refused(&self.reason(&fault)?),
+        };
         if matches!(&keys, Keys::Range(start, Some(end)) if end <= start) {
             return refused("mvcc: watcher range is empty");
         }
@@ -119,7 +140,7 @@ impl Open {
             added => added.said()?,
         };
         let previous_after = create.prev_kv.then(|| floor(&self.call.app));
-        self.forms.insert(id, Form { previous_after, in_fragments: create.fragment });
+        self.forms.insert(id, Form { previous_after, in_fragments: create.fragment, pass });
         Ok(WatchResponse { created: true, ..self.answer(id, revision) })
     }
 
@@ -134,7 +155,7 @@ impl Open {
                 self.unsent.push_back(WatchResponse { compact_revision: oldest.0.cast_signed(), ..ended });
             }
             Told::Events { id, events, revision } => {
-                let form = self.forms.get(&id).copied().unwrap_or_default();
+                let Some(form) = self.forms.get(&id) else { return };
                 let (mut response, mut bytes) = (self.answer(id, revision), 0);
                 for (revision, happened) in &events {
                     let event = event(

@@ -2,6 +2,7 @@
 //!
 //! The members of a `oneof` are optional fields, which is the same on the wire; an enum is its number.
 
+pub mod auth;
 pub mod cluster;
 mod json;
 pub mod kv;
@@ -22,8 +23,8 @@ macro_rules! messages {
     ($($(#[$doc:meta])* $Message:ident {
         $($tag:tt $field:ident $($json:literal)?: $type:ty = [$($kind:tt)*] $(($($value:ident)*))?;)*
     })*) => {$(
-        $(#[$doc])*
         #[derive(Clone, PartialEq, prost::Message)]
+        $(#[$doc])*
         pub struct $Message {
             $(#[prost($($kind)*, tag = $tag)] pub $field: $type,)*
         }

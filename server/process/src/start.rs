@@ -287,9 +287,7 @@ fn etcd(request: &coracle_etcd::Request) -> Option<Visit> {
         route: route.name(),
         is_open_to_browsers: route.is_open_to_browsers(),
         waits: route.waits(),
-        answer: Box::new(move |app, visitor, request| {
-            Box::pin(route.answer(app, visitor.pass().principal, request))
-        }),
+        answer: Box::new(move |app, visitor, request| Box::pin(route.answer(app, visitor, request))),
     })
 }
 

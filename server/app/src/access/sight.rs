@@ -36,7 +36,8 @@ impl Sight {
         self.reads(|| Some(recipes::rights::object(recipes::queue::FAMILY, name)))
     }
 
-    fn reads(&self, names: impl FnOnce() -> Option<Names>) -> bool {
+    /// Whether it may read these; they are not worked out for who sees everything.
+    pub fn reads(&self, names: impl FnOnce() -> Option<Names>) -> bool {
         self.rights
             .as_ref()
             .is_none_or(|rights| names().is_some_and(|names| rights.allow(&Verb::Read.on(names))))

@@ -92,13 +92,26 @@ pub async fn transact(
     is_local: bool,
 ) -> Result<(Transacted, Revision), Fault> {
     if !transaction.has(&|step| !matches!(step, Step::Range(_))) {
-        settle(app, &caller, &Selection::Prefix(vec![Family::KV.0]), is_local).await?;
-        return Box::pin(reading::read(app, &transaction, caller.deadline)).await;
+        return read(app, &caller, &transaction, is_local).await;
     }
     match ask(app, caller, Ask::Transact(transaction)).await? {
         Done { outcome: Outcome::Etcd(done), revision, .. } => Ok((done, revision)),
         other => Err(Fault::odd(&other)),
     }
+}
+
+/// Do a transaction that has no writes.
+///
+/// # Errors
+/// A step is refused, or nobody could be asked in time.
+pub async fn read(
+    app: &App,
+    caller: &Caller,
+    transaction: &Transaction,
+    is_local: bool,
+) -> Result<(Transacted, Revision), Fault> {
+    settle(app, caller, &Selection::Prefix(vec![Family::KV.0]), is_local).await?;
+    Box::pin(reading::read(app, transaction, caller.deadline)).await
 }
 
 /// Let go of all before a revision. Answers the newest one.

@@ -8,6 +8,7 @@ use coracle_store::etcd::Ask;
 use coracle_store::{Family, Key, Millis, Revision, Selection, SessionId};
 
 use super::{ask, ready, settle, settle_if_led};
+use crate::access::Pass;
 use crate::{App, Caller, Fault, draw_session};
 
 /// Sessions listed under one hold of the state's lock.
@@ -59,21 +60,27 @@ pub struct Living {
     pub keys: Vec<Key>,
 }
 
-/// Read a lease, with its keys or without.
+/// Read a lease, with its keys or without. One that the pass may not see has ended.
 ///
 /// # Errors
 /// Nobody could be asked in time.
 pub async fn read(
     app: &App,
     caller: &Caller,
+    pass: &Pass,
     id: SessionId,
     with_keys: bool,
 ) -> Result<Option<Living>, Fault> {
     settle(app, caller, &Selection::Session(id), false).await?;
     let left = app.node.validity(&[id], caller.deadline).await.pop().flatten();
+    pass.check(app)?;
+    let sight = pass.sight();
     let found = app.node.read(|store| {
         let keys = store.view().attached_under(id, &[Family::KV.0]).take_while(|_| with_keys);
-        store.session(id).map(|session| (session.ttl, keys.cloned().collect()))
+        store
+            .session(id)
+            .filter(|it| sight.session(store.view(), it))
+            .map(|session| (session.ttl, keys.cloned().collect()))
     });
     let Some((ttl, keys)) = found else { return Ok(None) };
     if left.is_none() && app.leader().is_none() {
@@ -83,17 +90,21 @@ pub async fn read(
     Ok(Some(Living { ttl, left: left.unwrap_or(Duration::from_millis(ttl.0)), keys }))
 }
 
-/// All leases, in the order of their ids.
+/// All leases that the pass may see, in the order of their ids.
 ///
 /// # Errors
 /// Nobody could be asked in time.
-pub async fn all(app: &App, caller: &Caller) -> Result<Vec<SessionId>, Fault> {
+pub async fn all(app: &App, caller: &Caller, pass: &Pass) -> Result<Vec<SessionId>, Fault> {
     settle_if_led(app, caller, &Selection::Prefix(vec![Family::SESSION.0])).await?;
-    let mut ids = Vec::new();
+    pass.check(app)?;
+    let (sight, mut ids, mut last) = (pass.sight(), Vec::new(), None);
     loop {
-        let (before, last) = (ids.len(), ids.last().copied());
-        app.node.read(|store| ids.extend(store.view().sessions(last).take(SLICE).map(|session| session.id)));
-        if ids.len() < before + SLICE {
+        last = app.node.read(|store| {
+            let slice: Vec<_> = store.view().sessions(last).take(SLICE).collect();
+            ids.extend(slice.iter().filter(|it| sight.session(store.view(), it)).map(|it| it.id));
+            slice.get(SLICE - 1).map(|it| it.id)
+        });
+        if last.is_none() {
             return Ok(ids);
         }
         tokio::task::yield_now().await;

@@ -34,7 +34,9 @@ pub struct Place {
     pub lease: Option<SessionId>,
 }
 
-fn line(name: &[u8]) -> Keys {
+/// The keys of a line.
+#[must_use]
+pub fn line(name: &[u8]) -> Keys {
     Keys::Range(Key::new(Family::KV, name).within(&[b"/"]), Some(Key::new(Family::KV, name).within(&[b"0"])))
 }
 

@@ -9,37 +9,41 @@ use coracle_raft::node::{Figures, MemberStatus};
 use coracle_recipes::v2::Action;
 use serde_json::{Map, Value, json};
 
+use crate::gate::Guest;
+
 /// Of a member or the cluster.
 pub fn id(id: u64) -> String {
     format!("{id:x}")
 }
 
-pub fn machines(app: &App) -> String {
-    let urls = member::all(app).into_iter().flat_map(|it| crate::cluster::shown(app, it).client_urls);
+pub fn machines(to: &Guest) -> String {
+    let urls = member::all(&to.app).into_iter().flat_map(|it| crate::cluster::shown(to, it).client_urls);
     let mut urls: Vec<String> = urls.collect();
     urls.sort();
     urls.join(", ")
 }
 
-pub fn members(app: &App) -> Value {
-    json!({"members": member::all(app).into_iter().map(|it| shown(app, it)).collect::<Value>()})
+pub fn members(to: &Guest) -> Value {
+    json!({"members": member::all(&to.app).into_iter().map(|it| shown(to, it)).collect::<Value>()})
 }
 
-pub fn leader(app: &App) -> Option<Value> {
-    member::all(app).into_iter().find(|it| it.leader).map(|it| shown(app, it))
+pub fn leader(to: &Guest) -> Option<Value> {
+    member::all(&to.app).into_iter().find(|it| it.leader).map(|it| shown(to, it))
 }
 
-fn shown(app: &App, member: MemberStatus) -> Value {
-    let it = crate::cluster::shown(app, member);
+fn shown(to: &Guest, member: MemberStatus) -> Value {
+    let it = crate::cluster::shown(to, member);
     json!({"id": id(it.id), "name": it.name, "peerURLs": it.peer_urls, "clientURLs": it.client_urls})
 }
 
-pub fn own(app: &App) -> Value {
+pub fn own(app: &App, with_counts: bool) -> Value {
     let (figures, leader) = (health::figures(app), app.leader());
     let began = |ago: Duration| {
         Instant::from_unix_ms(figures.now.0.saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)))
     };
-    let sum = |count: fn(&Traffic) -> u64| appends(&figures).map(|(_, it)| count(it)).sum::<u64>();
+    let sum = |count: fn(&Traffic) -> u64| {
+        appends(&figures).filter(|_| with_counts).map(|(_, it)| count(it)).sum::<u64>()
+    };
     json!({
         "name": member::read(app, app.id()).map(|it| it.member.name).unwrap_or_default(),
         "id": id(app.id()),

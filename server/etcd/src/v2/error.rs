@@ -1,5 +1,8 @@
 //! ⑦ The errors of v2: etcd's numbers, texts and statuses.
 
+use coracle_api::Code::{
+    InvalidArgument, LimitReached, PermissionDenied, RateLimited, TooLarge, Unauthenticated,
+};
 use coracle_app::Fault;
 use coracle_app::v2::No;
 use coracle_recipes::v2::{Reason, Refusal};
@@ -7,7 +10,7 @@ use http::StatusCode;
 use serde::Serialize;
 
 use super::say::{self, text};
-use crate::message::Response;
+use crate::message::{Response, with_retry};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Code {
@@ -18,6 +21,7 @@ pub enum Code {
     Exists = 105,
     Root = 107,
     NotEmpty = 108,
+    Unauthorized = 110,
     NoPreviousValue = 201,
     NoTtl = 202,
     NoIndex = 203,
@@ -35,6 +39,8 @@ pub struct Error {
     cause: String,
     /// 0 where the tree was not looked at.
     index: u64,
+    /// What is behind it, if it is none of etcd's reasons.
+    pub fault: Option<Fault>,
 }
 
 #[derive(Serialize)]
@@ -49,11 +55,12 @@ struct Body<'a> {
 
 impl Error {
     pub fn new(code: Code, cause: impl Into<String>) -> Self {
-        Self { code, cause: cause.into(), index: 0 }
+        Self { code, cause: cause.into(), index: 0, fault: None }
     }
 
     pub fn response(&self) -> Response {
-        let Self { code, cause, index } = self;
+        let Self { code, cause, index, fault } = self;
+        let is_limited = fault.as_ref().is_some_and(|it| matches!(it.code, RateLimited | LimitReached));
         let (status, message) = match code {
             Code::NotFound => (StatusCode::NOT_FOUND, "Key not found"),
             Code::Differs => (StatusCode::PRECONDITION_FAILED, "Compare failed"),
@@ -62,6 +69,7 @@ impl Error {
             Code::Exists => (StatusCode::PRECONDITION_FAILED, "Key already exists"),
             Code::Root => (StatusCode::BAD_REQUEST, "Root is read only"),
             Code::NotEmpty => (StatusCode::FORBIDDEN, "Directory not empty"),
+            Code::Unauthorized => (StatusCode::UNAUTHORIZED, "The request requires user authentication"),
             Code::NoPreviousValue => (StatusCode::BAD_REQUEST, "PrevValue is Required in POST form"),
             Code::NoTtl => (StatusCode::BAD_REQUEST, "The given TTL in POST form is not a number"),
             Code::NoIndex => (StatusCode::BAD_REQUEST, "The given index in POST form is not a number"),
@@ -69,6 +77,7 @@ impl Error {
             Code::InvalidForm => (StatusCode::BAD_REQUEST, "Invalid POST form"),
             Code::RefreshWithValue => (StatusCode::BAD_REQUEST, "Value provided on refresh"),
             Code::RefreshWithoutTtl => (StatusCode::BAD_REQUEST, "A TTL must be provided on refresh"),
+            Code::Circumstance if is_limited => (StatusCode::TOO_MANY_REQUESTS, "Raft Internal Error"),
             Code::Circumstance => (StatusCode::INTERNAL_SERVER_ERROR, "Raft Internal Error"),
             Code::Cleared => {
                 (StatusCode::BAD_REQUEST, "The event in requested index is outdated and cleared")
@@ -77,7 +86,7 @@ impl Error {
         let mut response =
             say::json(status, &Body { error_code: *code as u16, message, cause, index: *index });
         response.headers_mut().insert(say::INDEX, (*index).into());
-        response
+        with_retry(response, fault.as_ref())
     }
 }
 
@@ -99,16 +108,19 @@ impl From<Refusal> for Error {
                 (Code::Cleared, format!("the requested history has been cleared [{oldest}/{asked}]"))
             }
         };
-        Self { code, cause, index }
+        Self { code, cause, index, fault: None }
     }
 }
 
 /// Clients go on to another member after a 500, and after nothing else.
 impl From<Fault> for Error {
     fn from(fault: Fault) -> Self {
-        use coracle_api::Code::{InvalidArgument, TooLarge};
-        let is_wrong = matches!(fault.code, TooLarge | InvalidArgument);
-        Self::new(if is_wrong { Code::InvalidField } else { Code::Circumstance }, fault.into_reason().detail)
+        let (code, cause) = match fault.code {
+            Unauthenticated | PermissionDenied => (Code::Unauthorized, "Insufficient credentials"),
+            TooLarge | InvalidArgument => (Code::InvalidField, &*fault.detail),
+            _ => (Code::Circumstance, &*fault.detail),
+        };
+        Self { code, cause: cause.to_owned(), index: 0, fault: Some(fault) }
     }
 }
 

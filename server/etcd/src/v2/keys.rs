@@ -3,14 +3,14 @@
 use std::cell::LazyCell;
 
 use bytes::Bytes;
+use coracle_app::access::Counted;
 use coracle_app::look::aside;
 use coracle_app::v2::{self, Found, Waiter};
-use coracle_app::{App, Caller, Fault, cluster};
-use coracle_recipes::v2::Action;
-use coracle_store::Principal;
-use futures::{Stream, StreamExt, stream};
+use coracle_app::{Caller, cluster};
+use coracle_recipes::v2::{Action, Verb};
+use futures::{Stream, StreamExt, future, stream};
 use http::request::Parts;
-use http::{Method, StatusCode, header};
+use http::{StatusCode, header};
 use tokio::time::Instant;
 
 use super::KEYS;
@@ -18,26 +18,32 @@ use super::ask::{Asked, asked};
 use super::error::{Code, Error};
 use super::form::Form;
 use super::say::{self, JSON, Said};
-use crate::message::{Request, Response, read_body, streamed};
+use super::veil::{self, Veil};
+use crate::gate::Guest;
+use crate::gate::exit::watched;
+use crate::intake::Intake;
+use crate::message::{Response, read_body, streamed};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-pub async fn answer(app: &App, principal: Principal, request: Request) -> Result<Response, Error> {
-    let (head, body) = request.into_parts();
-    let overloaded = || Fault::new(coracle_api::Code::Overloaded, "this node has too many requests");
-    // It is given back with the head of the answer: who waits has a place of another kind.
-    let _place = app.admit(|| head.method == Method::DELETE).ok_or_else(overloaded)?;
-    let form = options(&head, &read_body(app, body).await?)?;
-    let caller = Caller::new(principal, Instant::now(), app.deadline());
+pub async fn answer(guest: &Guest, head: &Parts, body: Intake) -> Result<Response, Error> {
+    let app = &guest.app;
+    let form = options(head, &read_body(app, body).await?)?;
+    let caller = Caller::new(guest.pass.principal.clone(), Instant::now(), app.deadline());
     let (mut response, index) = match asked(&head.method, &head.uri.path()[KEYS.len()..], &form)? {
         Asked::Change(operation, is_terse) => {
-            let event = v2::change(app, caller, operation).await?;
+            let creates = matches!(operation.verb, Verb::Set(_) | Verb::Create(_) | Verb::Append(_));
+            let veil = Veil::of(guest, &operation.path);
+            let event = v2::change(app, caller, operation).await.map_err(|no| veil.refusal(no, creates))?;
             let is_new = matches!(event.action, Action::Set | Action::Create) && event.previous.is_none();
             let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
             (say::json(status, &Said::event(&event, is_terse)), event.index)
         }
         Asked::Read(read) => {
-            let Found { tree, index, is_crowd } = v2::read(app, &caller, read).await?;
+            guest.demand(|| veil::reading(&read.path)).await?;
+            let veil = Veil::of(guest, &read.path);
+            let Found { tree, index, is_crowd } =
+                v2::read(app, &caller, read).await.map_err(|no| veil.refusal(no, false))?;
             let app = app.clone();
             let say = move || {
                 let now = LazyCell::new(|| v2::now(&app));
@@ -46,10 +52,14 @@ pub async fn answer(app: &App, principal: Principal, request: Request) -> Result
             (if is_crowd { aside(say).await } else { say() }, index)
         }
         Asked::Wait(wait) => {
-            let most = if wait.is_stream { usize::MAX } else { 1 };
+            let (most, counted) =
+                if wait.is_stream { (usize::MAX, Counted::Stream) } else { (1, Counted::Wait) };
+            guest.demand(|| veil::reading(&wait.path)).await?;
+            guest.pass.count(app, counted)?;
+            let veil = Veil::of(guest, &wait.path);
             let waiter = v2::wait(app, &caller, wait).await?;
             let index = waiter.index;
-            (streamed(JSON, lines(waiter).take(most)), index)
+            (streamed(JSON, lines(guest, waiter, veil).take(most)), index)
         }
     };
     let (status, headers) = (cluster::status(app), response.headers_mut());
@@ -74,9 +84,9 @@ fn options(head: &Parts, body: &[u8]) -> Result<Form, Error> {
     Ok(form)
 }
 
-fn lines(waiter: Waiter) -> impl Stream<Item = Bytes> {
-    stream::unfold(waiter, |mut waiter| async {
-        let event = waiter.next().await?;
-        Some((say::line(&Said::event(&event, false)).into(), waiter))
-    })
+/// They end with the pass, as when the node stops: whoever asks again is told why.
+fn lines(guest: &Guest, waiter: Waiter, veil: Veil) -> impl Stream<Item = Bytes> + use<> {
+    let events = stream::unfold(waiter, |mut waiter| async { Some((waiter.next().await?, waiter)) });
+    let line = move |event| say::line(&Said::event(&veil.event(event), false)).into();
+    watched(guest.clone(), Box::pin(events)).filter_map(|event| future::ready(event.ok())).map(line)
 }

@@ -66,10 +66,6 @@ messages! {
         3 compact_revision: i64 = [int64];
         4 hash_revision: i64 = [int64];
     }
-    AuthStatusResponse {
-        1 header: Option<Header> = [message, optional];
-        3 revision "authRevision": u64 = [uint64];
-    }
     SnapshotResponse {
         1 header: Option<Header> = [message, optional];
         2 remaining_bytes: u64 = [uint64];

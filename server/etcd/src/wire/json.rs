@@ -59,7 +59,7 @@ fn quoted(out: &mut Vec<u8>, text: &str) {
 pub struct Members<'a>(&'a Map<String, Value>);
 
 pub fn members(value: &Value) -> Result<Members<'_>, String> {
-    value.as_object().map(Members).ok_or_else(|| not("an object", value))
+    value.as_object().map(Members).ok_or_else(|| "not an object".to_owned())
 }
 
 impl Members<'_> {
@@ -81,6 +81,7 @@ impl Members<'_> {
     }
 }
 
+/// Not for texts and whole messages, which may have a password.
 fn not(expected: &str, value: &Value) -> String {
     format!("not {expected}: {:.60}", value.to_string())
 }
@@ -153,7 +154,7 @@ impl Json for String {
     }
 
     fn read(value: &Value, _: &[&str]) -> Result<Self, String> {
-        value.as_str().map(str::to_owned).ok_or_else(|| not("a text", value))
+        value.as_str().map(str::to_owned).ok_or_else(|| "not a text".to_owned())
     }
 
     fn is_zero(&self) -> bool {

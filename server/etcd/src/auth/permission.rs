@@ -1,0 +1,84 @@
+//! A permission of etcd as a rule for keys, and back.
+
+use bytes::Bytes;
+use coracle_store::access::{Names, Rule, Verb};
+use coracle_store::{Family, Key};
+
+use crate::wire::auth::Permission;
+
+const READ: i32 = 0;
+const WRITE: i32 = 1;
+const READWRITE: i32 = 2;
+/// The first key, and as an end that of all keys.
+const ZERO: &[u8] = &[0];
+
+/// `None` if it has no keys, or is of no known kind.
+pub fn rule(Permission { kind, key, range_end }: &Permission) -> Option<Rule> {
+    let verbs: &[Verb] = match *kind {
+        READ => &[Verb::Read],
+        WRITE => &[Verb::Write],
+        READWRITE => &[Verb::Read, Verb::Write],
+        _ => return None,
+    };
+    let (first, end) = (Key::new(Family::KV, key), Key::new(Family::KV, range_end));
+    let names = match (&key[..], &range_end[..]) {
+        ([], _) => return None,
+        (_, []) => Names::One(first),
+        (ZERO, ZERO) => Names::all(Family::KV),
+        (_, ZERO) => Names::Range(first, None),
+        _ if end <= first => return None,
+        _ if Key::after_prefix(first.as_bytes()).as_ref() == Some(&end) => Names::Prefix(first),
+        _ => Names::Range(first, Some(end)),
+    };
+    Some(Rule { verbs: verbs.iter().copied().collect(), names })
+}
+
+/// What a rule allows of keys, if anything.
+pub fn of(Rule { verbs, names }: &Rule) -> Option<Permission> {
+    let has = |verb| verbs.has(verb) || verbs.has(Verb::Admin);
+    let kind = match (has(Verb::Read), has(Verb::Write)) {
+        _ if ![Family::KV, Family::ANY].contains(&names.first().family()) => return None,
+        (true, true) => READWRITE,
+        (true, false) => READ,
+        (false, true) => WRITE,
+        (false, false) => return None,
+    };
+    let names = names.of(Family::KV);
+    let (first, end) = (names.first().name(), names.end());
+    let range_end = match names {
+        Names::One(_) => &[],
+        _ if end.family() == Family::KV => end.name(),
+        _ => ZERO,
+    };
+    let key = Bytes::copy_from_slice(if first.is_empty() { ZERO } else { first });
+    Some(Permission { kind, key, range_end: Bytes::copy_from_slice(range_end) })
+}
+
+/// As etcd shows that a role allows everything.
+pub fn of_root() -> Permission {
+    Permission { kind: READWRITE, key: Bytes::new(), range_end: Bytes::from_static(ZERO) }
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_app::access::rules;
+
+    use super::*;
+
+    /// Of all short keys and ends. Also as text: that is how `/v1` shows a role and takes it back.
+    #[test]
+    fn a_permission_is_shown_as_it_was_granted() {
+        let bytes = [0, 1, b'a', b'b', b'*', 0xff];
+        let pairs = bytes.iter().flat_map(|one| bytes.map(|other| vec![*one, other]));
+        let all: Vec<Bytes> = bytes.map(|it| vec![it]).into_iter().chain(pairs).map(Into::into).collect();
+        for (key, kind) in all.iter().zip([READ, WRITE, READWRITE].into_iter().cycle()) {
+            for range_end in all.iter().chain([&Bytes::new()]) {
+                let granted = Permission { kind, key: key.clone(), range_end: range_end.clone() };
+                let has_keys = range_end.is_empty() || range_end == ZERO || key < range_end;
+                let text = rule(&granted).map(|rule| rules::text(&rule));
+                let shown = text.as_ref().and_then(|text| of(&rules::parse(text).unwrap()));
+                assert_eq!(shown, has_keys.then_some(granted), "{text:?}");
+            }
+        }
+    }
+}

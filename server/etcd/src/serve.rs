@@ -1,0 +1,118 @@
+//! ① ⑦ One call of version 3, from its gate to its exit, whichever door it has come by.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coracle_api::Code;
+use coracle_app::access::{Counted, Proof, Vigil, Visitor};
+use coracle_app::{App, Fault};
+use futures::{StreamExt, TryFutureExt};
+use http::{HeaderMap, HeaderValue, header};
+use tonic::Status;
+
+use crate::call::{Answer, Call, Dialect, Said};
+use crate::gate::exit::{Exit, Note, lapse, watched};
+use crate::gate::{Access, Guest};
+use crate::methods::{Answers, Method, Requests, Run};
+use crate::{errors, watch};
+
+/// How long the request of who is refused is waited for: HTTP/1 cannot go on behind one that was not read.
+pub const HEARING: Duration = Duration::from_secs(1);
+
+/// What the head of a request says.
+pub struct Arrival {
+    guest: Guest,
+    method: &'static Method,
+    dialect: Dialect,
+    proof: Proof,
+    needs_leader: bool,
+}
+
+/// The rest of it.
+pub trait Input {
+    /// Its only message.
+    async fn one(self) -> Answer<Bytes>;
+    fn all(self) -> Requests;
+}
+
+pub enum Served {
+    One(Vec<u8>),
+    Stream(Answers),
+}
+
+impl Arrival {
+    pub fn new(
+        app: App,
+        visitor: Arc<Visitor>,
+        method: &'static Method,
+        dialect: Dialect,
+        headers: &HeaderMap,
+    ) -> Self {
+        let (what, token, leader) = match dialect {
+            Dialect::Protobuf => (method.grpc, "token", "hasleader"),
+            Dialect::Json => (method.json, "grpc-metadata-token", "grpc-metadata-hasleader"),
+        };
+        let token = headers.get(token).filter(|it| !it.is_empty());
+        let proof =
+            Proof::of(token.or_else(|| headers.get(header::AUTHORIZATION)).map(HeaderValue::as_bytes));
+        let needs_leader = headers.get(leader).is_some_and(|value| value == "true");
+        Self { guest: Guest::new(app, visitor, what), method, dialect, proof, needs_leader }
+    }
+
+    pub async fn serve(self, input: impl Input) -> Answer<Served> {
+        let Self { mut guest, method, dialect, proof, needs_leader } = self;
+        if needs_leader && guest.app.leader().is_none() {
+            return Err(errors::no_leader());
+        }
+        let overloaded = || errors::status(&Fault::new(Code::Overloaded, ""));
+        let place = guest.app.admit(|| method.is_always_taken()).ok_or_else(overloaded)?;
+        if let Err(fault) = guest.enter(method.access, &proof, || !method.is_counted()).await {
+            drop(place);
+            guest.refused(&fault);
+            let status = named(errors::status(&fault), matches!(proof, Proof::Nothing));
+            if method.is_watch() && fault.code == Code::Unauthenticated {
+                return Ok(Served::Stream(watch::turn_away(&guest.app, dialect, input.all(), status)));
+            }
+            let _ = Box::pin(tokio::time::timeout(HEARING, input.one())).await;
+            return Err(status);
+        }
+        let mut exit = Exit { guest: guest.clone(), note: method.access.is_audited().then(Note::default) };
+        let call = Call { guest, dialect, needs_leader, note: exit.note.clone(), place: Some(place) };
+        let served = run(method, call, &exit.guest, input).await;
+        let is_nameless = exit.guest.pass.is_stranger() && method.access != Access::Unasked;
+        match exit.leave(served, method.access.reads()).map_err(|status| named(status, is_nameless))? {
+            Served::Stream(answers) => {
+                let said = |answer: Result<_, Fault>| answer.unwrap_or_else(|fault| Err(lapse(&fault)));
+                Ok(Served::Stream(watched(exit.guest.clone(), answers).map(said).boxed()))
+            }
+            one @ Served::One(_) => Ok(one),
+        }
+    }
+}
+
+async fn run(method: &Method, call: Call, guest: &Guest, input: impl Input) -> Answer<Served> {
+    let count = |counted| if method.frees() { Ok(()) } else { guest.pass.count(&guest.app, counted).said() };
+    match method.run {
+        Run::Once(run) => {
+            let answer = run(call, input.one().await?);
+            if !method.waits() {
+                return answer.map_ok(Served::One).await;
+            }
+            count(Counted::Wait)?;
+            let mut vigil = Vigil::new(&guest.app, guest.pass.clone());
+            vigil.during(answer).await.said()?.map(Served::One)
+        }
+        Run::Answers(run) => {
+            let request = input.one().await?;
+            count(Counted::Stream)?;
+            run(call, request).await.map(Served::Stream)
+        }
+        Run::Both(run) => count(Counted::Stream).and_then(|()| run(call, input.all())).map(Served::Stream),
+    }
+}
+
+/// etcd has other words for who has shown no token at all.
+fn named(status: Status, is_nameless: bool) -> Status {
+    if is_nameless && status.code() == tonic::Code::Unauthenticated { errors::nameless() } else { status }
+}
