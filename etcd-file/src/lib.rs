@@ -45,6 +45,8 @@ pub struct Contents<K = Entry> {
     /// The keys that this very revision has deleted: a watch may begin at it.
     pub deleted: Vec<Vec<u8>>,
     pub leases: Vec<Lease>,
+    /// Of what was read. The users themselves are neither read nor written.
+    pub has_users: bool,
 }
 
 /// Why a file is not read.

@@ -50,6 +50,12 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<Contents, Er
         }
         Ok(())
     })?;
+    if let Ok(users) = bucket(schema::USERS) {
+        database.rows(users, |_| {
+            contents.has_users = true;
+            Ok(())
+        })?;
+    }
     Ok(contents)
 }
 
@@ -80,7 +86,7 @@ fn keys<F: Read + Seek>(
         }
         Ok(())
     })?;
-    Ok(Contents { revision, keys: newest.into_values().collect(), deleted, leases: Vec::new() })
+    Ok(Contents { revision, keys: newest.into_values().collect(), deleted, ..Contents::default() })
 }
 
 fn verify(file: &mut (impl Read + Seek), bytes: u64) -> Result<(), Error> {

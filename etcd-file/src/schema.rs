@@ -9,6 +9,8 @@ pub const KEYS: &[u8] = b"key";
 /// Each lease, under its id in big-endian.
 pub const LEASES: &[u8] = b"lease";
 pub const META: &[u8] = b"meta";
+/// One of the [`OTHERS`].
+pub const USERS: &[u8] = b"authUsers";
 /// Those that etcd expects beside them.
 pub const OTHERS: [&str; 7] =
     ["alarm", "auth", "authRoles", "authUsers", "cluster", "members", "members_removed"];

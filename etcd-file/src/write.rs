@@ -25,7 +25,7 @@ impl Snapshot {
     /// Sorts the keys and lays out the file. Values stay where `entry` finds them until their piece is asked for.
     #[must_use]
     pub fn new<K: Send + 'static>(contents: Contents<K>, entry: fn(&K) -> Entry<&[u8]>) -> Self {
-        let Contents { revision, mut keys, mut deleted, mut leases } = contents;
+        let Contents { revision, mut keys, mut deleted, mut leases, .. } = contents;
         keys.sort_by_cached_key(|key| entry(key).mod_revision);
         // etcd's tools take the last row for the revision of a file. The empty key is one that no client can see.
         if deleted.is_empty() && keys.last().is_none_or(|last| entry(last).mod_revision < revision) {

@@ -49,7 +49,7 @@ fn a_snapshot_of_etcd_and_its_database_show_the_present() {
     keys.extend((100..220).map(numbered));
     keys.extend([entry(b"thrice", b"3", [2, 7, 3, 0]), entry(b"\xff\xfe", b"\x01\xff", [10, 10, 1, 0])]);
     let leases = vec![Lease { id: 1, ttl: 3600 }, Lease { id: 2, ttl: 7200 }];
-    let expected = Contents { revision: 17, keys, deleted: vec![b"gone".to_vec()], leases };
+    let expected = Contents { revision: 17, keys, deleted: vec![b"gone".to_vec()], leases, has_users: false };
     assert_eq!(all(OF_ETCD).unwrap(), expected);
 
     let mut database = without_checksum(OF_ETCD);
@@ -74,7 +74,7 @@ fn what_is_written_is_read() {
         });
         let leases = (1..=count).chain([-1]).map(|id| Lease { id, ttl: 5 + id }).collect();
         let deleted = (0..count % 3).map(|n| format!("deleted/{n}").into_bytes()).collect();
-        let contents = Contents { revision, keys: keys.collect(), deleted, leases };
+        let contents = Contents { revision, keys: keys.collect(), deleted, leases, has_users: false };
         assert!(all(&written(contents.clone())).unwrap() == contents, "count={count} bytes={bytes}");
     }
 }

@@ -76,7 +76,7 @@ async fn contents(http: &Http, at: i64) -> Contents {
         leases.push(Lease { id: number(&lease["ID"]), ttl });
     }
     leases.sort();
-    Contents { revision: number(&range["header"]["revision"]), keys, deleted: Vec::new(), leases }
+    Contents { revision: number(&range["header"]["revision"]), keys, leases, ..Contents::default() }
 }
 
 /// All that moves has moved, and each key has been written once, after all that the source has seen.
@@ -99,7 +99,7 @@ fn many() -> Contents {
     let small = (0..700).map(|n| entry(&format!("k/{n:03}"), n.to_string().as_bytes(), (n % 4 - 1).max(0)));
     let large = (0..3).map(|n| entry(&format!("large/{n}"), &vec![n; 600_000], 0));
     let leases = [1, 2, 3].map(|id| Lease { id, ttl: 3600 * id }).to_vec();
-    Contents { revision: 5_000_000, keys: small.chain(large).collect(), deleted: Vec::new(), leases }
+    Contents { revision: 5_000_000, keys: small.chain(large).collect(), leases, ..Contents::default() }
 }
 
 fn saved(folder: &Path, contents: Contents) -> String {

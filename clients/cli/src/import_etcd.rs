@@ -85,6 +85,9 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
     let here = Gateway::of_coracle(connection.client()?);
     let before = here.revision(prefix).await?;
     let contents = source.read(prefix).await?;
+    if contents.has_users {
+        say!("coracle: warning: the users and roles of the source are not imported: make them again here");
+    }
     let (keys, source_revision) = (contents.keys.len(), contents.revision);
     let plan = Plan::make(contents, &here, prefix).await?;
 

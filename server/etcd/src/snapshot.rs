@@ -69,6 +69,7 @@ fn contents(Dump { revision, keys, change, ttls }: Dump) -> Contents<(Key, Arc<R
         keys,
         deleted: deleted.map(|event| event.key.name().to_vec()).collect(),
         leases: leases.collect(),
+        has_users: false,
     }
 }
 

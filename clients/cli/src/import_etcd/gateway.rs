@@ -70,6 +70,15 @@ impl Gateway {
         Ok(self.ask("/v3/kv/range", asked.to_string()).await?.header.revision)
     }
 
+    /// As far as it tells. Only one that has users refuses to list them.
+    pub async fn has_users(&self) -> bool {
+        const PATH: &str = "/v3/auth/user/list";
+        match self.send(PATH, "{}".into()).await {
+            Ok(body) => self.parse(PATH, &body).is_ok_and(|answer| !answer.users.is_empty()),
+            Err(error) => matches!(error, Error::Problem(it) if message(&it).ends_with("permission denied")),
+        }
+    }
+
     pub async fn leases(&self) -> Result<Vec<i64>, Failure> {
         Ok(self.ask("/v3/lease/leases", "{}".into()).await?.leases.iter().map(|lease| lease.id).collect())
     }
@@ -159,8 +168,11 @@ impl Gateway {
                     "this node has no API of etcd: upgrade it".into()
                 }
             }
-            Error::Problem(problem) if message(problem).ends_with("user name is empty") => {
+            Error::Problem(problem) if self.is_etcd && message(problem).ends_with("user name is empty") => {
                 "it wants a user: name one with --etcd-user".into()
+            }
+            Error::Problem(problem) if !self.is_etcd && wants_a_token(problem) => {
+                "the cluster is closed: an import needs the token of an administrator".into()
             }
             Error::Problem(problem) if message(problem).ends_with("has been compacted") => {
                 "the revision was compacted while it was read: run this again".into()

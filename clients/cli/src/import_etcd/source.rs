@@ -147,5 +147,11 @@ async fn ask(gateway: &Gateway, prefix: &[u8]) -> Result<Contents, Failure> {
     let lease = |id| async move { Ok::<_, Failure>(gateway.ttl(id).await?.map(|ttl| Lease { id, ttl })) };
     let asked = futures::stream::iter(ids).map(lease).buffered(AT_ONCE);
     let leases = asked.try_filter_map(futures::future::ok).try_collect().await?;
-    Ok(Contents { revision: pages.revision, keys, deleted: Vec::new(), leases })
+    Ok(Contents {
+        revision: pages.revision,
+        keys,
+        deleted: Vec::new(),
+        leases,
+        has_users: gateway.has_users().await,
+    })
 }

@@ -27,6 +27,8 @@ pub struct Answer {
     pub granted_ttl: i64,
     #[serde(default)]
     pub token: String,
+    #[serde(default)]
+    pub users: Vec<String>,
 }
 
 #[derive(Deserialize)]
