@@ -92,7 +92,7 @@ impl Path {
     }
 
     /// The directories above it from the top down, but for the root.
-    pub(super) fn above(&self) -> impl Iterator<Item = Self> {
+    pub fn above(&self) -> impl Iterator<Item = Self> {
         self.0.match_indices('/').skip(1).map(|(end, _)| Self(self.0[..end].to_owned()))
     }
 

@@ -67,7 +67,7 @@ async fn what_is_wrong_is_named_and_changes_nothing() {
         ("lock/lock", json!({"name": key, "lease": 9}), 500, "requested lease not found"),
         ("election/leader", json!({"name": key}), 500, "election: no leader"),
         ("auth/authenticate", json!({}), 400, "authentication is not enabled"),
-        ("auth/user/add", json!({}), 501, "no users"),
+        ("auth/user/add", json!({"name": "u", "hashedPassword": "JDJh"}), 400, "not by bcrypt"),
         ("kv/sort", json!({}), 404, "Not Found"),
     ] {
         let said = refused(http, path, body, status).await;

@@ -1,5 +1,6 @@
 //! Version 3 of etcd as far as Rust alone can ask it. `tests/etcd` has its real programs, and compares answers with etcd's.
 
+mod access;
 mod bounds;
 mod door;
 mod faults;

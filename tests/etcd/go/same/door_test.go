@@ -16,6 +16,7 @@ import (
 	"google.golang.org/genproto/googleapis/api/annotations"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
@@ -125,6 +126,9 @@ func (d jsonDoor) send(ctx context.Context, verb, path string, body []byte) (*ht
 	}
 	// As curl -d says it.
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	if sent, _ := metadata.FromOutgoingContext(ctx); len(sent["token"]) > 0 {
+		request.Header.Set("Authorization", sent["token"][0])
+	}
 	return d.client.Do(request)
 }
 

@@ -56,6 +56,5 @@ func TestAuthWithoutUsers(t *testing.T) {
 		} {
 			p.each("an unknown user or role", request)
 		}
-		p.each("the first user and role", &pb.AuthUserAddRequest{Name: "u", Password: "p"}, &pb.AuthRoleAddRequest{Name: "r"})
 	})
 }

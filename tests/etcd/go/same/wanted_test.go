@@ -51,12 +51,19 @@ var wanted = []struct {
 
 	// Not there.
 	{"GET /version ", "storage", ours(""), "there is no file of etcd's that could have a version"},
-	{"a key changes twice in a revision", `events.*`, func(difference) bool { return true }, "a revision has one event for a key: its outcome"},
+	{"a key changes twice in a revision", `events.*`, always, "a revision has one event for a key: its outcome"},
 	{"transactions 1\\d\\d deep", ".*", refused(3, 13), "the depth of a message is bounded"},
 	{"an alarm is raised by hand", ".*", refused(12), "alarms come and go with their causes"},
 	{"Downgrade", ".*", refused(12), "--hold-level keeps the way back"},
 	{"MemberUpdate", ".*", refused(12), "a member tells its own address"},
-	{"UserAdd|RoleAdd", ".*", refused(12), "there are no users and roles"},
+
+	// Users.
+	{"users: .*", `.*[rR]evision`, always, "a login or a change of access takes a revision, and strangers are told none"},
+	{"Authenticate", "token", inBoth, "each server has its own"},
+	{"users: .*", "header", onlyOurs, "every answer has one"},
+	{"users: no password", `code|message|http\.status`, refused(3), "etcd tells anybody that this user is there"},
+	{"users: members for strangers", ".*", refused(0), "older clients ask before they log in"},
+	{"users: a blind range delete", ".*", refused(7), "it tells how many keys there were"},
 }
 
 // difference is one field that the two have answered differently.
@@ -88,6 +95,8 @@ func isWanted(d difference) bool {
 	}
 	return false
 }
+
+func always(difference) bool { return true }
 
 func inBoth(d difference) bool { return d.etcd != "" && d.ours != "" }
 

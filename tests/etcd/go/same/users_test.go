@@ -1,0 +1,168 @@
+package same
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+)
+
+// tokenDoor is a door for who has a token.
+type tokenDoor struct {
+	door
+	token string
+}
+
+func (d tokenDoor) call(ctx context.Context, request proto.Message) answer {
+	return d.door.call(metadata.AppendToOutgoingContext(ctx, "token", d.token), request)
+}
+
+func (d tokenDoor) open(ctx context.Context, requests ...proto.Message) *stream {
+	return d.door.open(metadata.AppendToOutgoingContext(ctx, "token", d.token), requests...)
+}
+
+func (p *pair) with(etcd, ours string) *pair {
+	other := *p
+	other.doors = [2]door{tokenDoor{p.doors[0], etcd}, tokenDoor{p.doors[1], ours}}
+	return &other
+}
+
+// as logs in at both. The password of each user is its name.
+func (p *pair) as(user string) *pair {
+	p.t.Helper()
+	request := &pb.AuthenticateRequest{Name: user, Password: user}
+	answers := p.ask(request)
+	p.compare("Authenticate", request, answers)
+	return p.with(fmt.Sprint(answers[0]["token"]), fmt.Sprint(answers[1]["token"]))
+}
+
+// says is like each, but leaves keys and revisions as they are.
+func (p *pair) says(story string, requests ...proto.Message) {
+	p.t.Helper()
+	p.story = "users: " + story
+	for _, request := range requests {
+		p.same(request)
+	}
+}
+
+func addUser(name string) proto.Message { return &pb.AuthUserAddRequest{Name: name, Password: name} }
+
+func addRole(name string) proto.Message { return &pb.AuthRoleAddRequest{Name: name} }
+
+func grantRole(user, role string) proto.Message {
+	return &pb.AuthUserGrantRoleRequest{User: user, Role: role}
+}
+
+func permit(role string, kind authpb.Permission_Type, key, end string) proto.Message {
+	return &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{PermType: kind, Key: []byte(key), RangeEnd: []byte(end)}}
+}
+
+func forbid(role, key, end string) proto.Message {
+	return &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(key), RangeEnd: []byte(end)}
+}
+
+func between(key, end string) *pb.RangeRequest {
+	return &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end)}
+}
+
+func TestUsersAndRoles(t *testing.T) {
+	byBothDoors(t, func(p *pair) {
+		enable, role := &pb.AuthEnableRequest{}, &pb.AuthRoleGetRequest{Role: "r"}
+		p.says("adding", addUser(""), addRole(""), addUser("root"), addUser("root"), enable, addRole("root"), grantRole("root", "root"),
+			addUser("ann"), addRole("r"), addRole("r"), grantRole("ann", "none"), grantRole("ann", "r"), grantRole("ann", "r"),
+			&pb.AuthUserAddRequest{Name: "cert", Options: &authpb.UserAddOptions{NoPassword: true}},
+			&pb.AuthUserListRequest{}, &pb.AuthRoleListRequest{}, &pb.AuthUserGetRequest{Name: "ann"}, &pb.AuthRoleGetRequest{Role: "root"})
+		p.says("permissions", &pb.AuthRoleGrantPermissionRequest{Name: "r"}, permit("r", authpb.Permission_READ, "", ""),
+			permit("r", authpb.Permission_READ, "b", "a"), permit("r", authpb.Permission_READ, "b", "b"),
+			permit("r", authpb.Permission_READ, "x", "\x00"), permit("r", authpb.Permission_WRITE, "w/", "w0"),
+			permit("r", authpb.Permission_READ, "a/", "a0"), permit("r", authpb.Permission_READWRITE, "a/", "a0"),
+			permit("r", authpb.Permission_READ, "k", ""), permit("r", authpb.Permission_READ, "\x00", "\x00"), role,
+			forbid("r", "\x00", "\x00"), forbid("r", "\x00", "\x00"), forbid("r", "a/", ""), role)
+		p.says("closing", &pb.AuthenticateRequest{Name: "ann", Password: "ann"}, enable, &pb.AuthStatusRequest{})
+
+		everything := []proto.Message{
+			between("a/1", ""), between("a/", "a0"), between("a/", "a1"), between("y", "\x00"), put("a/1", "1"), put("k", "1"), put("w/1", "1"),
+			&pb.PutRequest{Key: []byte("w/1"), PrevKv: true}, &pb.DeleteRangeRequest{Key: []byte("w/1")}, &pb.DeleteRangeRequest{Key: []byte("k")},
+			&pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("w/1")}}}, &pb.LeaseTimeToLiveRequest{ID: 9}, &pb.LeaseLeasesRequest{},
+			&pb.LeaseRevokeRequest{ID: 9}, &pb.CompactionRequest{Revision: 1}, &pb.AlarmRequest{}, &pb.HashRequest{}, &pb.HashKVRequest{},
+			&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE}, &pb.DefragmentRequest{}, &pb.MoveLeaderRequest{TargetID: 77},
+			&pb.MemberRemoveRequest{ID: 77}, enable, &pb.AuthDisableRequest{}, &pb.AuthUserListRequest{}, &pb.AuthRoleListRequest{},
+			addUser("x"), addRole("x"), grantRole("ann", "root"), &pb.AuthUserChangePasswordRequest{Name: "ann", Password: "x"},
+			&pb.AuthUserGetRequest{Name: "ann"}, &pb.AuthUserGetRequest{Name: "root"}, &pb.AuthUserGetRequest{Name: "none"},
+			role, &pb.AuthRoleGetRequest{Role: "root"}, &pb.AuthRoleGetRequest{Role: "none"},
+		}
+		root, ann, stale := p.as("root"), p.as("ann"), p.with("none.1", "cor_none")
+		for story, who := range map[string]*pair{"nobody": p, "an unknown token": stale, "ann": ann} {
+			who.says(story, everything...)
+			watch := who.open(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("w/1")}}})
+			if !watch.same().is("canceled") {
+				t.Errorf("%s may watch", story)
+			}
+			watch.close()
+		}
+		p.says("wrong passwords", &pb.AuthenticateRequest{Name: "ann", Password: "x"}, &pb.AuthenticateRequest{Name: "none", Password: "x"},
+			&pb.StatusRequest{})
+		p.says("no password", &pb.AuthenticateRequest{Name: "cert", Password: "x"})
+		p.says("members for strangers", &pb.MemberListRequest{})
+		ann.says("a blind range delete", &pb.DeleteRangeRequest{Key: []byte("w/"), RangeEnd: []byte("w0")})
+		ann.says("an own lease", &pb.MemberListRequest{}, &pb.LeaseGrantRequest{ID: 5, TTL: 600}, &pb.PutRequest{Key: []byte("a/2"), Lease: 5},
+			&pb.LeaseTimeToLiveRequest{ID: 5, Keys: true}, &pb.LeaseLeasesRequest{}, &pb.LeaseRevokeRequest{ID: 5})
+
+		root.says("root stays", enable, &pb.AuthUserDeleteRequest{Name: "root"}, &pb.AuthRoleDeleteRequest{Role: "root"},
+			&pb.AuthUserRevokeRoleRequest{Name: "root", Role: "root"}, &pb.AuthUserRevokeRoleRequest{Name: "ann", Role: "root"})
+		root.says("a role goes", &pb.AuthRoleDeleteRequest{Role: "r"}, &pb.AuthUserGetRequest{Name: "ann"})
+		ann.says("without a role", between("a/1", ""))
+		root.says("a password goes", &pb.AuthUserChangePasswordRequest{Name: "ann", Password: "other"})
+		ann.says("with an old password", between("a/1", ""))
+		root.says("opening", &pb.AuthUserDeleteRequest{Name: "ann"}, &pb.AuthDisableRequest{})
+		ann.says("open again", between("a/1", ""), &pb.AuthStatusRequest{}, &pb.AuthUserDeleteRequest{Name: "root"}, &pb.AuthUserListRequest{})
+	})
+}
+
+// Rules come and go, and two users try keys within them, beside them and across their borders.
+func TestRandomRules(t *testing.T) {
+	p := newPair(t, byGRPC)
+	p.says("at random", addUser("root"), addUser("u0"), addUser("u1"), addRole("root"), grantRole("root", "root"), &pb.AuthEnableRequest{})
+	root, users := p.as("root"), []*pair{p.as("u0"), p.as("u1")}
+	dice := rand.New(rand.NewPCG(uint64(setting(t, "SEED", 1)), 0))
+	// No two begin with the same key: etcd lists those in no order.
+	spans := [][2]string{{"a", ""}, {"a/", "a0"}, {"a/1", "b"}, {"b", "c"}, {"c", "\x00"}, {"c/1", ""}, {"\x00", "\x00"}}
+	keys := []string{"a", "a/", "a/1", "a0", "b", "c", "c/1", "d"}
+	key := func() []byte { return []byte(keys[dice.IntN(len(keys))]) }
+	look := func() *pb.RangeRequest {
+		first := dice.IntN(len(keys))
+		ends := append([]string{"", "", "\x00"}, keys[first+1:]...)
+		return between(keys[first], ends[dice.IntN(len(ends))])
+	}
+	refused := 0
+	const rounds = 400
+	for range rounds {
+		user, role, span := fmt.Sprint("u", dice.IntN(2)), fmt.Sprint("r", dice.IntN(3)), spans[dice.IntN(len(spans))]
+		permission := permit(role, authpb.Permission_Type(dice.IntN(3)), span[0], span[1])
+		changes := []proto.Message{
+			addRole(role), addRole(role), permission, permission, permission, permission, forbid(role, span[0], span[1]), grantRole(user, role), grantRole(user, role),
+			&pb.AuthUserRevokeRoleRequest{Name: user, Role: role}, &pb.AuthRoleGetRequest{Role: role}, &pb.AuthUserGetRequest{Name: user},
+		}
+		if dice.IntN(20) == 0 {
+			changes = []proto.Message{&pb.AuthRoleDeleteRequest{Role: role}}
+		}
+		root.says("at random", changes[dice.IntN(len(changes))])
+		write := &pb.PutRequest{Key: key(), PrevKv: dice.IntN(2) == 0}
+		inner := &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: look()}}}}
+		tries := []proto.Message{
+			look(), write, &pb.DeleteRangeRequest{Key: key(), PrevKv: dice.IntN(2) == 0}, &pb.AuthRoleGetRequest{Role: role},
+			&pb.TxnRequest{Compare: []*pb.Compare{{Key: key()}}, Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: inner}}}},
+		}
+		if users[dice.IntN(2)].same(tries[dice.IntN(len(tries))]).failed() {
+			refused++
+		}
+	}
+	if refused < rounds/10 || refused > rounds*9/10 {
+		t.Errorf("%d of %d tries were refused: that shows little", refused, rounds)
+	}
+}

@@ -1,0 +1,65 @@
+//! The limits of a role, in etcd's words.
+
+use serde_json::json;
+
+use super::super::{b64, has_keys, put, refused, v3, watch};
+use super::{Node, frame, under};
+
+const TOO_MANY: &str = "etcdserver: too many requests";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn beyond_its_rate_a_caller_can_only_give_back() {
+    let node = Node::closed().await;
+    let team = node.add("team", json!({"allow": ["admin *"], "limits": {"rate": 1}})).await;
+    let key = json!({"key": b64("a")});
+    let (reads, deletes) =
+        (json!({"success": [{"request_range": key}]}), json!({"success": [{"request_delete_range": key}]}));
+    for (path, body) in [("/v3/kv/range", &key), ("/v3/kv/txn", &reads), ("/v2/keys/a", &key)] {
+        let calls = (0..20).map(|_| team.post(path, body.to_string()).send());
+        let replies = futures::future::try_join_all(calls).await.unwrap();
+        let limited = replies.iter().find(|reply| reply.status == 429).expect("one beyond the rate");
+        assert_eq!(limited.header("retry-after"), "1");
+        assert!(limited.text().contains(if path.starts_with("/v3") { TOO_MANY } else { "limit=rate" }));
+    }
+    for _ in 0..5 {
+        v3(&team, "kv/deleterange", key.clone()).await;
+        v3(&team, "kv/txn", deletes.clone()).await;
+        v3(&team, "lease/keepalive", json!({"ID": 1})).await;
+        refused(&team, "lease/revoke", json!({"ID": 1}), 404).await;
+        team.delete("/v2/keys/none").expect(404).await;
+    }
+    node.audits(&["token:team", "rate_limited"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_waits_leases_and_bytes_are_counted() {
+    let node = Node::closed().await;
+    let limits = json!({"streams": 2, "waits": 1, "sessions": 1, "bytes": "10KiB"});
+    let team =
+        node.add("team", json!({"allow": ["read,write kv/a/*", "read v2/a/*"], "limits": limits})).await;
+    let create = json!({"create_request": under("a/w")});
+    let cancel = json!({"cancel_request": {"watch_id": 1}});
+    let mut frames = watch(&team, &[create.clone(), create.clone(), create.clone(), cancel, create]).await;
+    assert_eq!(frame(&mut frames).await["result"]["watch_id"], "1");
+    assert!(frame(&mut frames).await["result"]["cancel_reason"].as_str().unwrap().ends_with(TOO_MANY));
+    assert_eq!(frame(&mut frames).await["result"]["canceled"], true);
+    assert_eq!(frame(&mut frames).await["result"]["watch_id"], "2");
+    assert_eq!(refused(&team, "election/observe", json!({"name": b64("a")}), 429).await, TOO_MANY);
+    team.get("/v2/keys/a?wait=true&stream=true").expect(429).await;
+
+    v3(&team, "lease/grant", json!({"ID": 7, "TTL": 600})).await;
+    assert_eq!(refused(&team, "lease/grant", json!({"TTL": 600}), 429).await, TOO_MANY);
+    v3(&team, "lease/keepalive", json!({"ID": 7})).await;
+
+    put(&team, "a/0", "holds", 0).await;
+    let lock = json!({"name": b64("a"), "lease": 7});
+    let waiting = tokio::spawn(team.post("/v3/lock/lock", lock.to_string()).send());
+    has_keys(&team, "a/", "a0", 2).await;
+    assert_eq!(refused(&team, "lock/lock", lock, 429).await, TOO_MANY);
+    team.get("/v2/keys/a?wait=true").expect(429).await;
+    v3(&team, "lock/unlock", json!({"key": b64("a/0")})).await;
+    assert_eq!(waiting.await.unwrap().unwrap().status, 200);
+
+    let large = json!({"key": b64("a/large"), "value": b64(&"x".repeat(20_000))});
+    assert!(refused(&team, "kv/put", large, 429).await.ends_with("database space exceeded"));
+}

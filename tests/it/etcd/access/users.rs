@@ -1,0 +1,64 @@
+//! The users and roles of etcd are those of `/v1/auth`.
+
+use serde_json::json;
+
+use super::super::{b64, put, refused, v3};
+use super::{BAD_TOKEN, DENIED, Node, PLANTED, client, is_planted, under};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_by_etcd_leaves_the_other_rules_of_a_role() {
+    let node = Node::closed().await;
+    let others = ["read,write locks/a.*", "admin */team.*"];
+    node.set_role("r", json!({"allow": others, "limits": {"rate": 5}})).await;
+    let role = async || node.admin.get("/v1/auth/roles/r").expect(200).await.json();
+    for kind in ["READWRITE", "READ"] {
+        let mut perm = under("app");
+        perm["permType"] = kind.into();
+        v3(&node.admin, "auth/role/grant", json!({"name": "r", "perm": perm})).await;
+    }
+    assert_eq!(role().await["allow"], json!([others[0], others[1], "read kv/app/*"]));
+    let team = json!({"permType": "READWRITE", "key": b64("team."), "range_end": b64("team/")});
+    assert_eq!(
+        v3(&node.admin, "auth/role/get", json!({"role": "r"})).await["perm"],
+        json!([under("app"), team])
+    );
+
+    let revoke =
+        |keys: &serde_json::Value| json!({"role": "r", "key": keys["key"], "range_end": keys["range_end"]});
+    assert!(refused(&node.admin, "auth/role/revoke", revoke(&team), 400).await.contains("admin */team.*"));
+    v3(&node.admin, "auth/role/revoke", revoke(&under("app"))).await;
+    let left = role().await;
+    assert_eq!((&left["allow"], &left["limits"]["rate"]), (&json!(others), &json!(5)));
+    let last = refused(&node.admin, "auth/role/delete", json!({"role": "admin"}), 400).await;
+    assert_eq!(last, "etcdserver: invalid auth management");
+    node.audits(&["token:admin", "/v3/auth/role/grant", "read kv/app/*", "done"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_password_is_good_at_all_doors_and_shows_nowhere() {
+    let node = Node::closed().await;
+    let (nobody, url) = (node.nobody(), node.nobody().base());
+    node.set_role("r", json!({"allow": ["read,write kv/a/*", "write v2/a/*"]})).await;
+    let ann = json!({"name": "ann", "password": PLANTED});
+    v3(&node.admin, "auth/user/add", ann.clone()).await;
+    v3(&node.admin, "auth/user/grant", json!({"user": "ann", "role": "r"})).await;
+    let login = client(url, v3(nobody, "auth/authenticate", ann.clone()).await["token"].as_str().unwrap());
+    put(&login, "a/1", "v", 0).await;
+    login.get("/v1/kv/a/1").expect(200).await;
+    assert_eq!(v3(&login, "auth/user/get", json!({"name": "ann"})).await["roles"], json!(["r"]));
+    v3(&login, "auth/role/get", json!({"role": "r"})).await;
+    assert_eq!(refused(&login, "auth/role/get", json!({"role": "admin"}), 403).await, DENIED);
+    let basic = |password: &str| client(url, &format!("Basic {}", b64(&format!("ann:{password}"))));
+    basic(PLANTED).put("/v2/keys/a/1?value=1", "").expect(201).await;
+    basic("another").get("/v2/members").expect(401).await;
+
+    for wrong in [json!({"name": PLANTED, "password": "ann"}), json!({"password": [PLANTED]}), json!([ann])] {
+        assert!(!is_planted(&refused(nobody, "auth/authenticate", wrong, 400).await));
+    }
+    v3(&node.admin, "auth/user/changepw", json!({"name": "ann", "password": format!("{PLANTED}2")})).await;
+    assert_eq!(refused(&login, "kv/range", under("a"), 401).await, BAD_TOKEN);
+    refused(nobody, "auth/authenticate", ann, 400).await;
+    node.audits(&["user:ann", "/v3/auth/authenticate", "done"]).await;
+    node.audits(&["user:ann", "/v3/auth/authenticate", "unauthenticated"]).await;
+    node.has_kept_its_secrets().await;
+}
