@@ -7,15 +7,16 @@ pub mod users;
 use coracle_api::Code;
 use coracle_api::auth::Secret;
 use coracle_app::access::admin::{self, Kept};
-use coracle_app::access::{Ending, Pass, Proof, denied};
+use coracle_app::access::{Pass, Proof, denied};
 use coracle_app::{Fault, etcd};
 use coracle_store::Selection;
 use coracle_store::access::{Change, Denial, Kind, User};
-use tonic::Code::FailedPrecondition;
+use tonic::Code::{FailedPrecondition, Unauthenticated};
 use tonic::Status;
 
 use crate::call::{Answer, Call, Said};
 use crate::errors;
+use crate::gate::exit::{Exit, Note};
 use crate::wire::auth::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use crate::wire::{Bare, Nothing};
 
@@ -52,7 +53,7 @@ pub async fn disable(call: Call, _: Nothing) -> Answer<Bare> {
     Ok(bare(&call))
 }
 
-pub async fn authenticate(mut call: Call, request: AuthenticateRequest) -> Answer<AuthenticateResponse> {
+pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Answer<AuthenticateResponse> {
     if !call.app.is_closed() {
         etcd::settle_if_led(&call.app, &call.caller(), &Selection::All).await.said()?;
         if !call.app.is_closed() {
@@ -61,25 +62,16 @@ pub async fn authenticate(mut call: Call, request: AuthenticateRequest) -> Answe
         }
     }
     let AuthenticateRequest { name, password } = request;
-    let proof = Proof::password(&name, "");
+    // It has an exit of its own: its line is of who it wants to be, and it has none while the cluster is open.
+    let mut exit = Exit { guest: call.guest.clone(), note: Some(Note::default()) };
+    exit.guest.pass = Pass::stranger(call.app.claimant(&call.visitor, &Proof::password(&name, "")));
     let login = admin::login(&call.app, &call.visitor, &name, &Secret(password)).await;
-    // The line is of who it wanted to be, which the exit does not know: so no cause is left for that.
-    call.guest.pass = Pass::stranger(call.app.claimant(&call.visitor, &proof));
-    match login {
-        Ok(done) => {
-            call.audit("", Ending::Done(done.revision));
-            Ok(AuthenticateResponse { header: call.header_now(), token: done.outcome.0 })
-        }
-        Err(fault) => {
-            call.audit(&fault.detail, Ending::Failed(fault.code));
-            Err(match fault.code {
-                Code::Unauthenticated => {
-                    errors::invalid("authentication failed, invalid user ID or password")
-                }
-                _ => errors::worded(&fault),
-            })
-        }
-    }
+    let done = exit.leave(login.said(), false).map_err(|status| match status.code() {
+        Unauthenticated => errors::invalid("authentication failed, invalid user ID or password"),
+        // Without its cause, which is written down.
+        code => Status::new(code, status.message()),
+    })?;
+    Ok(AuthenticateResponse { header: call.header_now(), token: done.outcome.0 })
 }
 
 fn bare(call: &Call) -> Bare {

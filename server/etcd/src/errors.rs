@@ -81,8 +81,7 @@ pub fn status(fault: &Fault) -> Status {
     because(worded(fault), fault)
 }
 
-/// The same without its cause.
-pub fn worded(fault: &Fault) -> Status {
+fn worded(fault: &Fault) -> Status {
     let has = |name, value: &str| fault.facts.contains(&(name, Fact::Text(value.to_owned())));
     match fault.code {
         _ if lease::is_gone(fault) => Status::not_found(NO_LEASE),

@@ -78,15 +78,17 @@ impl Route {
     pub async fn answer(self, app: App, visitor: Arc<Visitor>, request: Request) -> Response {
         let mut guest = Guest::new(app, visitor, self.name());
         let is_head = request.method() == http::Method::HEAD;
-        let mut response = if !self.methods().split(',').any(|method| request.method() == method) {
+        let mut response = if self.methods().split(',').any(|method| request.method() == method) {
+            self.serve(&mut guest, request).await.unwrap_or_else(|error| {
+                if let Some(fault) = &error.fault {
+                    guest.refused(fault);
+                }
+                error.response()
+            })
+        } else {
             let mut response = whole(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
             response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(self.methods()));
             response
-        } else {
-            self.serve(&mut guest, request).await.unwrap_or_else(|error| {
-                error.fault.as_ref().inspect(|fault| _ = guest.refused(fault));
-                error.response()
-            })
         };
         if let Ok(id) = cluster::id(etcd::speaker(&guest.app).cluster).try_into() {
             response.headers_mut().insert("x-etcd-cluster-id", id);

@@ -35,7 +35,15 @@ pub fn watch(
     let beat = call.app.config.etcd_progress_interval.as_duration();
     let watches = Watches::open(&call.app, Some(beat)).said()?.with_leader(call.needs_leader);
     let vigil = (!call.pass.is_stranger()).then(|| Vigil::new(&call.app, call.pass.clone()));
-    let open = Open { call, vigil, watches, forms: BTreeMap::new(), next_id: 0, unsent: VecDeque::new() };
+    let open = Open {
+        call,
+        vigil,
+        watches,
+        forms: BTreeMap::new(),
+        next_id: 0,
+        is_new: true,
+        unsent: VecDeque::new(),
+    };
     Ok(stream::try_unfold((open, requests.fuse()), |(mut open, mut requests)| async move {
         loop {
             if let Some(response) = open.unsent.pop_front() {
@@ -65,6 +73,8 @@ struct Open {
     forms: BTreeMap<i64, Form>,
     /// The first that may be free for a watch that names none.
     next_id: i64,
+    /// It has not been asked for a watch yet.
+    is_new: bool,
     unsent: VecDeque<WatchResponse>,
 }
 

@@ -21,7 +21,10 @@ USER = "postgres" if os.geteuid() == 0 else None
 
 
 class Patroni:
-    def __init__(self, name: str, store: str, cluster: Cluster, folder: Path) -> None:
+    def __init__(
+        self, name: str, store: str, cluster: Cluster, folder: Path, login: tuple[str, str] | None = None
+    ) -> None:
+        """With a login, its keys lie under the name of that user."""
         self.name = name
         self.home = folder / f"{store}-{name}"
         self.home.mkdir()
@@ -32,10 +35,12 @@ class Patroni:
         self.api = f"127.0.0.1:{reserve_port()}"
         database = f"127.0.0.1:{self.port}"
         parameters = {"unix_socket_directories": "", "fsync": "off", "shared_buffers": "16MB"}
+        credentials = {"username": login[0], "password": login[1]} if login else {}
         settings = {
+            "namespace": f"/{login[0]}/" if login else "/service/",
             "scope": store,
             "name": name,
-            store: {"hosts": [node.address for node in cluster.nodes]},
+            store: {"hosts": [node.address for node in cluster.nodes], **credentials},
             "restapi": {"listen": self.api, "connect_address": self.api},
             "watchdog": {"mode": "off"},
             "bootstrap": {
