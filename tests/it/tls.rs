@@ -272,3 +272,17 @@ async fn a_node_joins_where_servers_and_clients_have_two_authorities() {
         second.restart().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_names_its_user_at_the_doors_of_etcd() {
+    let (cluster, ca) = start("optional").await;
+    let (named, nameless) = (cluster.nodes[0].http(), client(cluster.nodes[0].listen, &ca, None));
+    named.put("/v1/auth/roles/r", r#"{"allow":["read kv/a","read v2/a/*"]}"#).expect(201).await;
+    named.put("/v1/auth/users/localhost", r#"{"roles":["r"]}"#).expect(201).await;
+    named.post("/v1/auth/init", format!(r#"{{"token":"cor_{}"}}"#, "0".repeat(64))).expect(201).await;
+    for (http, statuses) in [(named, [200, 403, 404]), (&nameless, [400, 400, 401])] {
+        http.post("/v3/kv/range", r#"{"key":"YQ=="}"#).expect(statuses[0]).await;
+        http.post("/v3/kv/range", r#"{"key":"Yg=="}"#).expect(statuses[1]).await;
+        http.get("/v2/keys/a").expect(statuses[2]).await;
+    }
+}

@@ -7,7 +7,7 @@ pub mod users;
 use coracle_api::Code;
 use coracle_api::auth::Secret;
 use coracle_app::access::admin::{self, Kept};
-use coracle_app::access::{Pass, Proof, denied};
+use coracle_app::access::{Pass, Proof, denied, refusal_of};
 use coracle_app::{Fault, etcd};
 use coracle_store::Selection;
 use coracle_store::access::{Change, Denial, Kind, User};
@@ -64,8 +64,11 @@ pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Answer<Au
     let AuthenticateRequest { name, password } = request;
     // It has an exit of its own: its line is of who it wants to be, and it has none while the cluster is open.
     let mut exit = Exit { guest: call.guest.clone(), note: Some(Note::default()) };
-    exit.guest.pass = Pass::stranger(call.app.claimant(&call.visitor, &Proof::password(&name, "")));
     let login = admin::login(&call.app, &call.visitor, &name, &Secret(password)).await;
+    // Any other failure has proven no name, and is not held against one.
+    if login.as_ref().err().is_none_or(|fault| refusal_of(fault.code).is_some()) {
+        exit.guest.pass = Pass::stranger(call.app.claimant(&call.visitor, &Proof::password(&name, "")));
+    }
     let done = exit.leave(login.said(), false).map_err(|status| match status.code() {
         Unauthenticated => errors::invalid("authentication failed, invalid user ID or password"),
         // Without its cause, which is written down.

@@ -90,7 +90,7 @@ impl Call {
     /// Who asks, owed an answer from now on.
     pub fn caller(&self) -> Caller {
         let now = Instant::now();
-        Caller::new(self.pass.principal.clone(), now, now + self.app.config.request_timeout.as_duration())
+        self.pass.caller(now, now + self.app.config.request_timeout.as_duration())
     }
 
     #[expect(clippy::unnecessary_wraps, reason = "so it stands in every answer")]

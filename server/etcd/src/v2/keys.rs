@@ -4,9 +4,9 @@ use std::cell::LazyCell;
 
 use bytes::Bytes;
 use coracle_app::access::Counted;
+use coracle_app::cluster;
 use coracle_app::look::aside;
 use coracle_app::v2::{self, Found, Waiter};
-use coracle_app::{Caller, cluster};
 use coracle_recipes::v2::{Action, Verb};
 use futures::{Stream, StreamExt, future, stream};
 use http::request::Parts;
@@ -29,7 +29,7 @@ const FORM: &str = "application/x-www-form-urlencoded";
 pub async fn answer(guest: &Guest, head: &Parts, body: Intake) -> Result<Response, Error> {
     let app = &guest.app;
     let form = options(head, &read_body(app, body).await?)?;
-    let caller = Caller::new(guest.pass.principal.clone(), Instant::now(), app.deadline());
+    let caller = guest.pass.caller(Instant::now(), app.deadline());
     let (mut response, index) = match asked(&head.method, &head.uri.path()[KEYS.len()..], &form)? {
         Asked::Change(operation, is_terse) => {
             let creates = matches!(operation.verb, Verb::Set(_) | Verb::Create(_) | Verb::Append(_));
