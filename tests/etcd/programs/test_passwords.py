@@ -51,7 +51,8 @@ def with_v2(closed: Cluster) -> Cluster:
 
 def test_python_etcd3(closed: Cluster) -> None:
     with etcd3.client("127.0.0.1", closed.nodes[1].port, timeout=PATIENCE, user="team", password="secret") as client:
-        # No watch: with a password, this client begins one only over TLS.
+        # It sends its token twice: as metadata, and as credentials, which gRPC gives only to TLS.
+        client.call_credentials = None
         client.put("/team/etcd3", "1", lease=client.lease(600))
         assert client.get("/team/etcd3")[0] == b"1"
         with pytest.raises(grpc.RpcError, match="permission denied"):

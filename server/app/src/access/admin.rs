@@ -226,10 +226,18 @@ pub async fn login(
     user: &str,
     password: &Secret,
 ) -> Result<Done<Secret>, Fault> {
-    let (caller, password) = proven(app, visitor, user, password).await?;
-    let token = draw();
-    let login = Change::Login(password, digest(&token), Millis(LOGIN.as_millis()));
-    Ok(change(app, caller, vec![login]).await?.map(|()| token))
+    let (token, mut may_be_behind) = (draw(), true);
+    loop {
+        let (caller, stored) = proven(app, visitor, user, password).await?;
+        let login = Change::Login(stored, digest(&token), Millis(LOGIN.as_millis()));
+        match propose(app, caller, vec![login]).await? {
+            // It was set anew a moment ago, perhaps to the same words.
+            Err(Denial::Stranger) if std::mem::take(&mut may_be_behind) => {
+                app.barrier(app.deadline()).await?
+            }
+            done => return Ok(done.map_err(|denial| denied(&denial))?.map(|()| token)),
+        }
+    }
 }
 
 /// Give a user another password, for the one that it has. That ends its logins.
