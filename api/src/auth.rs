@@ -1,5 +1,7 @@
 //! Who may do what: roles, users, tokens.
 
+use std::io::{self, Read};
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,37 @@ impl Secret {
     #[must_use]
     pub fn token(random: [u8; 32]) -> Self {
         Self(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(random)))
+    }
+
+    /// The one line of a file as people save it: without a byte-order mark and line ends.
+    ///
+    /// # Errors
+    /// It cannot be read, or is not one line of UTF-8. The error quotes none of it.
+    pub fn read(file: impl Read) -> io::Result<Self> {
+        const BYTES: usize = 16 * 1024;
+        let mut bytes = Vec::new();
+        file.take(BYTES as u64 + 1).read_to_end(&mut bytes)?;
+        let text = str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
+        let wrong = match text.map(|it| it.trim_start_matches('\u{feff}').trim_matches(['\r', '\n'])) {
+            _ if bytes.len() > BYTES => "it is longer than 16 KiB",
+            None => "it is not UTF-8",
+            Some("") => "it is empty",
+            Some(text) if text.contains(['\r', '\n']) => "it has several lines",
+            Some(text) => return Ok(Self(text.to_owned())),
+        };
+        Err(io::Error::new(io::ErrorKind::InvalidData, wrong))
+    }
+
+    /// The same for a token, which is one word. It may be a proxy's.
+    ///
+    /// # Errors
+    /// As [`Secret::read`].
+    pub fn read_token(file: impl Read) -> io::Result<Self> {
+        let token = Self::read(file)?.0.trim().to_owned();
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "it is not one word of ASCII"));
+        }
+        Ok(Self(token))
     }
 
     /// Whether it has the form of a token: `cor_` and 43 to 200 letters, digits, `-` and `_`.
@@ -201,4 +234,29 @@ pub struct PasswordChange {
     /// The one that it has.
     pub password: Secret,
     pub new_password: Secret,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_read_as_people_save_it() {
+        for saved in ["cor_a", "cor_a\n", "\u{feff}cor_a\r\n\r\n", "\n cor_a\t\n"] {
+            assert_eq!(Secret::read_token(saved.as_bytes()).unwrap().0, "cor_a");
+        }
+        assert_eq!(Secret::read(&b" a b \r\n"[..]).unwrap().0, " a b ");
+        for (saved, why) in [
+            (&b"\r\n"[..], "empty"),
+            (b"  ", "one word"),
+            (b"Bearer cor_a", "one word"),
+            (b"cor_a\ncor_b", "several lines"),
+            (b"\xff\xfec\0o\0", "UTF-8"),
+            (b"c\0o\0", "UTF-8"),
+        ] {
+            let said = Secret::read_token(saved).unwrap_err().to_string();
+            assert!(said.contains(why) && !said.contains("cor_"), "{said}");
+        }
+        assert!(Secret::read(io::repeat(b'a')).unwrap_err().to_string().contains("longer"));
+    }
 }

@@ -17,7 +17,7 @@ use crate::{Error, Fence};
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_mins(10);
 
 /// A request, independent of the node it goes to.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) method: Method,
     /// Path and query, escaped.
@@ -26,11 +26,27 @@ pub(crate) struct Call {
     pub(crate) body: Option<Bytes>,
     /// How long the server may take on top of the usual, because it was asked to wait.
     pub(crate) wait: Duration,
+    /// It bears being repeated without a key.
+    pub(crate) is_repeatable: bool,
+}
+
+/// Without headers and body, which may be secret.
+impl std::fmt::Debug for Call {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.method, self.path)
+    }
 }
 
 impl Call {
     pub(crate) fn new(method: Method, path: impl Into<String>) -> Self {
-        Self { method, path: path.into(), headers: Vec::new(), body: None, wait: Duration::ZERO }
+        Self {
+            method,
+            path: path.into(),
+            headers: Vec::new(),
+            body: None,
+            wait: Duration::ZERO,
+            is_repeatable: false,
+        }
     }
 
     pub(crate) fn get(path: impl Into<String>) -> Self {
@@ -40,6 +56,10 @@ impl Call {
     /// A change: it carries a fresh `Idempotency-Key`, so that any number of attempts has one effect.
     pub(crate) fn change(method: Method, path: impl Into<String>) -> Self {
         Self::new(method, path).header("idempotency-key", uuid::Uuid::now_v7().to_string())
+    }
+
+    pub(crate) fn repeatable(self) -> Self {
+        Self { is_repeatable: true, ..self }
     }
 
     pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
@@ -125,6 +145,11 @@ impl Call {
         self.method == Method::GET || self.method == Method::HEAD
     }
 
+    /// Whether a closed cluster takes it from anybody.
+    pub(crate) fn is_public(&self) -> bool {
+        matches!(self.bare_path(), "/version" | "/readyz" | "/v1/auth/login" | "/v1/auth/password")
+    }
+
     /// Whether it keeps a session, a registration or a delivery alive.
     pub(crate) fn is_renewal(&self) -> bool {
         self.method == Method::POST && self.bare_path().ends_with("/renew")
@@ -132,7 +157,9 @@ impl Call {
 
     /// Whether any number of attempts has the effect of one.
     pub(crate) fn is_repeatable(&self) -> bool {
-        self.is_read() || self.headers.iter().any(|(name, _)| *name == "idempotency-key")
+        self.is_repeatable
+            || self.is_read()
+            || self.headers.iter().any(|(name, _)| *name == "idempotency-key")
     }
 
     /// The same with a key that was made after this time, in milliseconds of the Unix epoch.
@@ -153,12 +180,13 @@ impl Call {
         // A fresh key in a command to copy would make the second run a replay of the first.
         let headers = self.headers.iter().filter(|(name, _)| name != "idempotency-key");
         let headers: Vec<_> = headers.map(|(name, value)| (&**name, &**value)).collect();
-        crate::curl::line(
-            self.method.as_str(),
-            &format!("{base}{}", self.path),
-            &headers,
-            self.body.as_deref(),
-        )
+        let line =
+            |body| crate::curl::line(self.method.as_str(), &format!("{base}{}", self.path), &headers, body);
+        let of_access = self.body.as_deref().filter(|_| self.path.starts_with("/v1/auth/"));
+        match of_access.and_then(crate::curl::with_variables) {
+            Some(printf) => format!("{printf} | {} --data-binary @-", line(None)),
+            None => line(self.body.as_deref()),
+        }
     }
 }
 

@@ -1,11 +1,13 @@
 //! The client itself: endpoints, settings, one method for each family.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coracle_api::auth::{Login, Secret};
 use coracle_api::{self as api, Event, Limits, TraceParent, Version};
 use serde::de::DeserializeOwned;
 
@@ -14,10 +16,10 @@ use crate::endpoint::base_url;
 use crate::errand::{LastCalls, UnderWay};
 use crate::lock::{Claim, LOCKS};
 use crate::semaphore::SEMAPHORES;
-use crate::transport::{Answer, Contact, ENDLESS, Routes, Shared, Transport};
+use crate::transport::{Answer, Contact, Credentials, ENDLESS, Routes, Shared, Source, Transport};
 use crate::{
-    Acquire, All, Barrier, Campaign, ClusterApi, Counter, Elections, Error, FencedResource, Group, Kv, Latch,
-    Locks, OpenSession, Queue, Semaphores, Service, Services, Sessions, TlsOptions, Topic, TxnBuilder,
+    Acquire, All, Auth, Barrier, Campaign, ClusterApi, Counter, Elections, Error, FencedResource, Group, Kv,
+    Latch, Locks, OpenSession, Queue, Semaphores, Service, Services, Sessions, TlsOptions, Topic, TxnBuilder,
     WatchBuilder,
 };
 
@@ -36,7 +38,7 @@ pub struct Coracle {
 pub struct Builder {
     endpoints: Vec<String>,
     tls: TlsOptions,
-    bearer: Option<String>,
+    source: Option<Source>,
     deadline: Duration,
     attempt_timeout: Duration,
     fail_fast: bool,
@@ -67,7 +69,7 @@ impl Coracle {
         Builder {
             endpoints: Vec::new(),
             tls: TlsOptions::default(),
-            bearer: None,
+            source: None,
             deadline: Duration::from_secs(30),
             attempt_timeout: Duration::from_secs(6),
             fail_fast: false,
@@ -87,6 +89,22 @@ impl Coracle {
     #[must_use]
     pub fn with_traceparent(&self, trace: TraceParent) -> Self {
         Self { trace: Some(trace), ..self.clone() }
+    }
+
+    /// A client of the same cluster, with the same settings, that shows this token.
+    ///
+    /// # Errors
+    /// No header can carry it.
+    pub fn with_token(&self, token: &Secret) -> Result<Self, Error> {
+        let credentials = Some(Arc::new(Credentials::new(Source::Token(token.clone()))?));
+        let transport =
+            Transport { credentials, contact: self.transport.contact.copy(), ..self.transport.apart() };
+        Ok(Self {
+            transport: Arc::new(transport),
+            under_way: Arc::default(),
+            last_calls: Arc::default(),
+            ..*self
+        })
     }
 
     /// Base URL of the endpoint in use.
@@ -256,6 +274,12 @@ impl Coracle {
         ClusterApi::new(self.clone())
     }
 
+    /// Roles, users and tokens.
+    #[must_use]
+    pub fn auth(&self) -> Auth {
+        Auth::new(self.clone())
+    }
+
     /// What the server allows.
     ///
     /// # Errors
@@ -337,7 +361,22 @@ impl Builder {
     /// Send `Authorization: Bearer`. Space and line ends around the token are no part of it.
     #[must_use]
     pub fn bearer(mut self, token: impl Into<String>) -> Self {
-        self.bearer = Some(token.into().trim_start_matches('\u{feff}').trim().to_owned());
+        let token = token.into().trim_start_matches('\u{feff}').trim().to_owned();
+        self.source = Some(Source::Token(Secret(token)));
+        self
+    }
+
+    /// Send the token that this file holds. It is read again when its token is refused, so it can be replaced.
+    #[must_use]
+    pub fn token_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.source = Some(Source::File(file.into()));
+        self
+    }
+
+    /// Log in before the first call, and again whenever that login has ended.
+    #[must_use]
+    pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        self.source = Some(Source::Password(Login { user: user.into(), password: Secret(password.into()) }));
         self
     }
 
@@ -386,7 +425,7 @@ impl Builder {
     }
 
     /// # Errors
-    /// A URL is malformed, there is none, or the TLS files cannot be used.
+    /// A URL is malformed, there is none, or the TLS files or the token cannot be used.
     pub fn build(self) -> Result<Coracle, Error> {
         if self.endpoints.is_empty() {
             return Err(Error::Invalid(
@@ -396,13 +435,10 @@ impl Builder {
         let endpoints = self.endpoints.iter().map(|text| base_url(text)).collect::<Result<Vec<_>, _>>()?;
         let https = endpoints.iter().any(|url| url.starts_with("https:"));
         let tls = crate::tls::config(&self.tls, https).map_err(|error| Error::Tls(error.0))?;
-        if self.bearer.as_ref().is_some_and(|token| reqwest::header::HeaderValue::try_from(token).is_err()) {
-            return Err(Error::Invalid("the token holds a line break or a control character".to_owned()));
-        }
         let transport = Transport {
             routes: Routes::new(endpoints, tls, self.attempt_timeout.min(Duration::from_secs(3))),
             attempt_timeout: self.attempt_timeout,
-            bearer: self.bearer,
+            credentials: self.source.map(Credentials::new).transpose()?.map(Arc::new),
             show_only: self.show_only,
             stale: self.stale,
             forgotten: AtomicU64::new(0),

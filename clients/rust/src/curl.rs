@@ -30,6 +30,22 @@ pub fn line(method: &str, url: &str, headers: &[(&str, &str)], body: Option<&[u8
     }
 }
 
+/// What stands in a JSON text for a variable of the shell. No name and no rule has a control character.
+pub(crate) fn variable(name: &str) -> String {
+    format!("\u{1}{name}\u{1}")
+}
+
+/// The command that prints JSON with the values of its [variables](variable), if it has any.
+pub(crate) fn with_variables(json: &[u8]) -> Option<String> {
+    let parts: Vec<&str> = str::from_utf8(json).ok()?.split(r"\u0001").collect();
+    let texts: Vec<_> = parts.iter().step_by(2).map(|text| format_of(text.as_bytes())).collect();
+    let names: Vec<_> = parts.iter().skip(1).step_by(2).collect();
+    let is_name = |name: &&&str| name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+    let values = names.iter().map(|name| format!(r#""${{{name}:?}}""#)).collect::<Vec<_>>().join(" ");
+    (!names.is_empty() && names.iter().all(is_name))
+        .then(|| format!("printf '{}' {values}", texts.join("%s")))
+}
+
 /// A line that pipes its body in, with the file that holds the body in its place.
 #[must_use]
 pub fn from_file(line: &str, file: &str) -> Option<String> {

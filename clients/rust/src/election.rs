@@ -80,6 +80,15 @@ impl Elections {
     /// # Errors
     /// See [`Error`].
     pub async fn list(&self) -> Result<Vec<Election>, Error> {
-        all_pages(&self.client, &Call::get("/v1/elections")).await
+        self.list_prefix("").await
+    }
+
+    /// Those whose names begin so, for which a rule on these names is enough.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<Election>, Error> {
+        let prefix = Some(prefix).filter(|it| !it.is_empty());
+        all_pages(&self.client, &Call::get("/v1/elections").query_some("prefix", prefix)).await
     }
 }

@@ -5,11 +5,18 @@ use url::{Host, Url};
 use crate::Error;
 
 /// What follows `/v1/` at a node. Any other path may be the prefix of a proxy.
-const FAMILIES: &str = "kv txn sessions locks semaphores elections queues topics services barriers latches counters groups fences events cluster members limits";
+const FAMILIES: &str = "kv txn sessions locks semaphores elections queues topics services barriers latches counters groups fences events cluster members limits auth";
 const PAGES: &str = "v1 docs livez readyz metrics version openapi.json";
 
 /// `http://host:port` without a slash at the end; `host:port` alone means http.
 pub(crate) fn base_url(text: &str) -> Result<String, Error> {
+    let authority = text.split_once("://").map_or(text, |(_, rest)| rest).split('/').next();
+    if authority.is_some_and(|it| it.contains('@')) {
+        // It is not quoted.
+        return Err(Error::Invalid(
+            "a URL has no user and no password: they are --user (`password` in Rust)".to_owned(),
+        ));
+    }
     let invalid = |reason: &str| Error::Invalid(format!("{reason} url={text:?}"));
     let malformed = |reason: &str| {
         invalid(&format!("{reason}: a URL is like http://127.0.0.1:7070, and commas separate several"))
@@ -24,7 +31,7 @@ pub(crate) fn base_url(text: &str) -> Result<String, Error> {
     if !matches!(url.scheme(), "http" | "https") {
         return Err(malformed("neither http nor https"));
     }
-    if url.query().is_some() || url.fragment().is_some() || !url.username().is_empty() {
+    if url.query().is_some() || url.fragment().is_some() {
         return Err(invalid("only scheme, host, port and path are allowed"));
     }
     let is_meant = match url.host() {

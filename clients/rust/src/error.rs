@@ -1,5 +1,7 @@
 //! Everything that can go wrong for a caller.
 
+use std::time::Duration;
+
 use coracle_api::{Code, Effect, Problem, Retry};
 
 /// Why a claim or session was lost.
@@ -13,6 +15,10 @@ pub enum LossReason {
     Closed,
     /// The claim was taken away while the session lives: broken or transferred.
     Revoked,
+    /// A renewal was refused with 401: the token or password is good no more.
+    Unauthenticated,
+    /// A renewal was refused with 403: no role allows it any more.
+    Forbidden,
 }
 
 impl std::fmt::Display for LossReason {
@@ -22,6 +28,8 @@ impl std::fmt::Display for LossReason {
             LossReason::OutOfTime => "no renewal got through in time",
             LossReason::Closed => "the session was closed",
             LossReason::Revoked => "it was broken or transferred",
+            LossReason::Unauthenticated => "the token or password is no longer accepted",
+            LossReason::Forbidden => "no role of the caller allows it any more",
         })
     }
 }
@@ -76,6 +84,27 @@ impl Error {
     #[must_use]
     pub fn code(&self) -> Option<Code> {
         self.problem().map(|problem| problem.code)
+    }
+
+    /// How long to wait before the next call, if this one was beyond a limit (429).
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        let told = self.problem().filter(|problem| problem.status == 429)?.extra.get("retry_after");
+        Some(Duration::from_secs(told.and_then(serde_json::Value::as_u64).unwrap_or(1)))
+    }
+
+    /// A pause before the next call that is as long as the cluster has asked for, at least.
+    pub(crate) fn pause(&self, at_least: Duration) -> Duration {
+        self.retry_after().unwrap_or_default().max(at_least)
+    }
+
+    /// Why what this call was to keep alive will end, if it was refused for who we are. That is final.
+    pub(crate) fn refusal(&self) -> Option<LossReason> {
+        match self.code()? {
+            Code::Unauthenticated => Some(LossReason::Unauthenticated),
+            Code::PermissionDenied => Some(LossReason::Forbidden),
+            _ => None,
+        }
     }
 
     /// Whether the delivery of a receipt is over: by itself, or by a restore of the cluster.

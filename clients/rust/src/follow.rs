@@ -160,7 +160,9 @@ impl<F: Frames> Reader<F> {
                 let effect = coracle_api::Effect::None;
                 let (passing, pause) = match &failure {
                     Failure::Problem { problem, retry_after } => (
-                        matches!(problem.retry, Retry::SameRequest | Retry::OtherNode),
+                        // The node may still count the connection that was cut.
+                        matches!(problem.retry, Retry::SameRequest | Retry::OtherNode)
+                            || (problem.code == Code::LimitReached && self.give_up.is_none()),
                         retry_after.unwrap_or_default(),
                     ),
                     _ => (true, Duration::ZERO),
@@ -218,7 +220,18 @@ impl<F: Frames> Reader<F> {
                 Error::Protocol(format!("{error} frame={start:?}"))
             })?;
             self.backoff.reset();
-            match self.frames.take(frame)? {
+            let credentials = self.client.transport.credentials.as_ref();
+            let taken = match self.frames.take(frame) {
+                // Opening it again shows whether there is another token.
+                Err(error)
+                    if error.code() == Some(Code::Unauthenticated)
+                        && credentials.is_some_and(|it| it.is_renewable()) =>
+                {
+                    Taken::Last { update: F::reconnecting(error.to_string()), leave: false }
+                }
+                taken => taken?,
+            };
+            match taken {
                 Taken::Nothing => {}
                 Taken::Update(update) => self.ready.push_back(update),
                 Taken::Last { update, leave } => {

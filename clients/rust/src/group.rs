@@ -15,7 +15,7 @@ use crate::call::Call;
 use crate::escape::escape;
 use crate::lock::STEP;
 use crate::ticket::Name;
-use crate::{Coracle, Error, Session, WatchBuilder};
+use crate::{Coracle, Error, LossReason, Session, WatchBuilder};
 
 /// A group. For what can go wrong see [`Error`].
 #[derive(Debug, Clone)]
@@ -128,7 +128,7 @@ impl Join {
             changed: Notify::new(),
             joined: watch::Sender::new(Some(joined)),
             session: watch::Sender::new(member.session.clone()),
-            removed: watch::Sender::new(false),
+            removed: watch::Sender::new(None),
         });
         let keeper = tokio::spawn(keep(self, Arc::clone(&shared), member)).abort_handle();
         Ok(Membership { shared, keeper })
@@ -167,8 +167,8 @@ struct Shared {
     /// The last answer to joining; `None` while it is no member.
     joined: watch::Sender<Option<api::Joined>>,
     session: watch::Sender<Session>,
-    /// It was taken out.
-    removed: watch::Sender<bool>,
+    /// Why it is out for good.
+    removed: watch::Sender<Option<LossReason>>,
 }
 
 impl Membership {
@@ -199,8 +199,14 @@ impl Membership {
         self.shared.joined.subscribe()
     }
 
+    /// Why it is out for good, if it was refused for who we are.
+    #[must_use]
+    pub fn refusal(&self) -> Option<LossReason> {
+        self.shared.removed.borrow().filter(|reason| *reason != LossReason::Revoked)
+    }
+
     /// Wait until it is out for good: somebody took the member out, or another has joined under its name. That is
-    /// heard within about a second.
+    /// heard within about a second. Or we may [not be one](Membership::refusal) any more.
     pub async fn removed(&self) {
         let mut removed = self.shared.removed.subscribe();
         let mut session = self.shared.session.subscribe();
@@ -208,7 +214,7 @@ impl Membership {
             let _listener = session.borrow_and_update().listen();
             // Both senders are ours.
             tokio::select! {
-                _ = removed.wait_for(|removed| *removed) => return,
+                _ = removed.wait_for(Option::is_some) => return,
                 _ = session.changed() => {}
             }
         }
@@ -235,31 +241,40 @@ impl Drop for Membership {
 /// Say what is new, and come back whenever the session is lost.
 async fn keep(join: Join, shared: Arc<Shared>, mut member: Member) {
     loop {
-        let is_removed = tokio::select! {
+        let removal = tokio::select! {
             biased;
-            () = taken_out(&join, &member.session) => true,
-            _ = member.session.loss_of(None) => false,
-            () = say_news(&join, &shared, &member) => true,
+            () = taken_out(&join, &member.session) => Some(LossReason::Revoked),
+            _ = member.session.loss_of(None) => None,
+            reason = say_news(&join, &shared, &member) => Some(reason),
         };
         shared.joined.send_replace(None);
-        if is_removed {
-            shared.removed.send_replace(true);
-            return;
+        let next = match removal {
+            Some(reason) => Err(reason),
+            None => again(&join, &shared).await,
+        };
+        match next {
+            Ok(next) => member = next,
+            Err(reason) => {
+                shared.removed.send_replace(Some(reason));
+                return;
+            }
         }
-        member = again(&join, &shared).await;
     }
 }
 
-/// Say what is new, until the answer is that the member was taken out.
-async fn say_news(join: &Join, shared: &Shared, member: &Member) {
+/// Say what is new, until the answer is that the member was taken out, or is refused.
+async fn say_news(join: &Join, shared: &Shared, member: &Member) -> LossReason {
     loop {
         shared.changed.notified().await;
         let said = shared.said.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match join.put(member, &said).await {
             Ok(joined) => drop(shared.joined.send_replace(Some(joined))),
-            Err(error) if error.code() == Some(api::Code::ClaimEnded) => return,
-            Err(_) => {
-                tokio::time::sleep(Duration::from_millis(200)).await;
+            Err(error) if error.code() == Some(api::Code::ClaimEnded) => return LossReason::Revoked,
+            Err(error) => {
+                if let Some(reason) = error.refusal() {
+                    return reason;
+                }
+                tokio::time::sleep(error.pause(Duration::from_millis(200))).await;
                 shared.changed.notify_one();
             }
         }
@@ -281,16 +296,20 @@ async fn taken_out(join: &Join, session: &Session) {
     std::future::pending::<()>().await;
 }
 
-/// A new session, and a member again, however long it takes.
-async fn again(join: &Join, shared: &Shared) -> Member {
+/// A new session, and a member again, however long it takes; or why we are refused.
+async fn again(join: &Join, shared: &Shared) -> Result<Member, LossReason> {
     let mut backoff = Backoff::default();
     loop {
         let said = shared.said.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Ok((member, joined)) = join.enter(&said).await {
-            shared.session.send_replace(member.session.clone());
-            shared.joined.send_replace(Some(joined));
-            return member;
-        }
-        tokio::time::sleep(backoff.next()).await;
+        let error = match join.enter(&said).await {
+            Ok((member, joined)) => {
+                shared.session.send_replace(member.session.clone());
+                shared.joined.send_replace(Some(joined));
+                return Ok(member);
+            }
+            Err(error) => error,
+        };
+        error.refusal().map_or(Ok(()), Err)?;
+        tokio::time::sleep(error.pause(backoff.next())).await;
     }
 }

@@ -32,7 +32,7 @@ use status::Status;
 pub enum SessionState {
     /// Renewed in time.
     Active,
-    /// The last renewal failed; it still counts until its validity ends.
+    /// The last renewal failed, or was [refused](Session::refused); it still counts until its validity ends.
     Suspended,
     /// Over, for good.
     Lost(LossReason),
@@ -101,10 +101,20 @@ impl Session {
         let due = sent + valid_for.saturating_sub(ttl / 3 * 2);
         let (runtime, kept) = (Handle::current(), Arc::clone(&shared));
         let keeper = runtime.spawn(async move {
-            tokio::select! {
-                reason = renewal::keep(&kept, due) => kept.set_state(SessionState::Lost(reason)),
-                () = lookout::look_out(&kept) => {}
+            let reason = tokio::select! {
+                reason = renewal::keep(&kept, due) => reason,
+                () = lookout::look_out(&kept) => return,
+            };
+            if matches!(reason, LossReason::Unauthenticated | LossReason::Forbidden) {
+                // The cluster keeps its last promise, so the holder has that time to stop in order.
+                kept.status.send_modify(|status| {
+                    status.refusal = Some(reason);
+                    status.set_state(SessionState::Suspended);
+                });
+                let valid_until = kept.status.borrow().valid_until;
+                clock::sleep_until(valid_until).await;
             }
+            kept.set_state(SessionState::Lost(reason));
         });
         Self { inner: Arc::new(Inner { shared, keeper: keeper.abort_handle(), runtime }) }
     }
@@ -173,6 +183,19 @@ impl Session {
     pub async fn lost(&self) -> LossReason {
         let _listener = self.listen();
         self.loss_of(None).await
+    }
+
+    /// Wait until a renewal is refused for who we are. No other is tried: the session and all that it holds are ours for
+    /// [`Session::valid_for`], and then lost for this reason. Never resolves for a session that ends otherwise.
+    pub async fn refused(&self) -> LossReason {
+        let mut receiver = self.inner.shared.status.subscribe();
+        loop {
+            if let Some(reason) = receiver.borrow_and_update().refusal {
+                return reason;
+            }
+            // The sender is ours.
+            let _ = receiver.changed().await;
+        }
     }
 
     /// Have losses told within about a second, and not only when the next renewal is due.

@@ -17,6 +17,7 @@
 //! What it takes care of:
 //! - several endpoints: it stays with one until that fails, then goes on with the next, with back-off;
 //! - one `Idempotency-Key` per logical change, the same on each retry, so that a retry has one effect;
+//! - a token on every call, or a login that is made again when it has ended;
 //! - streams that resume after a cut without losing or repeating a change, and say when they had to;
 //! - a registration that is renewed, and made again after a loss (`c.service("web").register(..)`);
 //! - a session keeper, and loss told three ways: as an event, by cancelling the guarded block, by an error.
@@ -24,6 +25,7 @@
 //! Deliberately not here: any state machine logic. Waiting lines, tokens and expiry live in the server.
 
 mod all;
+mod auth;
 mod backoff;
 mod barrier;
 mod call;
@@ -63,6 +65,7 @@ mod txn;
 mod watch;
 
 pub use all::All;
+pub use auth::{Auth, Expect, draw_token};
 pub use barrier::{Barrier, Enter};
 pub use client::{Builder, Coracle};
 pub use cluster::ClusterApi;

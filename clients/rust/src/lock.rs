@@ -268,7 +268,13 @@ impl Locks {
 
     /// All locks that somebody holds or waits for, or that are configured.
     pub async fn list(&self) -> Result<Vec<Lock>, Error> {
-        all_pages(&self.client, &Call::get("/v1/locks")).await
+        self.list_prefix("").await
+    }
+
+    /// Those whose names begin so, for which a rule on these names is enough.
+    pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<Lock>, Error> {
+        let prefix = Some(prefix).filter(|it| !it.is_empty());
+        all_pages(&self.client, &Call::get("/v1/locks").query_some("prefix", prefix)).await
     }
 
     /// Holders, then waiters in the order they will be granted.

@@ -21,8 +21,8 @@ use crate::call::Call;
 use crate::clock::{self, Moment, TICK};
 use crate::errand::{Errand, LINGER, Tried, send_or_undo, wait_for_earlier};
 use crate::service::instance_path;
-use crate::transport::{Answer, Failure};
-use crate::{Coracle, Error};
+use crate::transport::Answer;
+use crate::{Coracle, Error, LossReason};
 
 pub use instance::Instance;
 
@@ -47,6 +47,8 @@ pub enum RegistrationEnd {
     Drained,
     /// Somebody else has registered this id.
     Replaced,
+    /// We may not renew it any more: it ends with its ttl.
+    Refused(LossReason),
 }
 
 /// A registered instance. Dropping it deregisters, best effort; [`Registration::deregister`] is sure.
@@ -275,7 +277,7 @@ async fn keep(shared: Arc<Shared>, mut due: Moment) {
         let sent = Moment::now();
         // The attempt ends by its own timer, unless the machine sleeps meanwhile.
         let renewal = clock::before(sent + timeout + TICK, renew(&shared, news, timeout)).await;
-        match renewal.unwrap_or(Err(Renewal::Failed)) {
+        match renewal.unwrap_or(Err(FAILED)) {
             Ok(renewed) => {
                 backoff.reset();
                 due = sent + third;
@@ -292,20 +294,24 @@ async fn keep(shared: Arc<Shared>, mut due: Moment) {
                 });
             }
             Err(Renewal::Ended(end)) => return shared.end(end),
-            Err(Renewal::Gone) => {
-                if let Ok(first) = shared.register().await {
+            Err(Renewal::Gone) => match shared.register().await {
+                Ok(first) => {
                     backoff.reset();
                     due = first;
-                } else {
-                    shared.become_state(RegistrationState::Suspended);
-                    due = Moment::now() + backoff.next();
                 }
-            }
-            Err(Renewal::Failed) => {
+                Err(error) => {
+                    if let Some(reason) = error.refusal() {
+                        return shared.end(RegistrationEnd::Refused(reason));
+                    }
+                    shared.become_state(RegistrationState::Suspended);
+                    due = Moment::now() + error.pause(backoff.next());
+                }
+            },
+            Err(Renewal::Failed { pause }) => {
                 if *shared.state.borrow() != RegistrationState::Draining {
                     shared.become_state(RegistrationState::Suspended);
                 }
-                due = Moment::now() + backoff.next().min(third / 2);
+                due = Moment::now() + backoff.next().min(third / 2).max(pause);
             }
         }
     }
@@ -316,26 +322,35 @@ enum Renewal {
     Gone,
     /// Somebody wanted it to go.
     Ended(RegistrationEnd),
-    Failed,
+    Failed {
+        pause: Duration,
+    },
 }
 
+const FAILED: Renewal = Renewal::Failed { pause: Duration::ZERO };
+
 async fn renew(shared: &Shared, news: News, timeout: Duration) -> Result<InstanceRenewed, Renewal> {
-    match shared.client.transport.hedged(&shared.renew_call(news), shared.ttl, timeout).await {
-        Ok(Ok(answer)) => answer.json().map_err(|_| Renewal::Failed),
-        Ok(Err(Failure::Problem { problem, .. })) => Err(match problem.code {
-            Code::InstanceReplaced => Renewal::Ended(RegistrationEnd::Replaced),
-            Code::InstanceNotFound => match problem.extra.get("ended").and_then(|ended| ended.as_str()) {
-                Some("drained") => Renewal::Ended(RegistrationEnd::Drained),
-                Some("deregistered") => Renewal::Ended(RegistrationEnd::Deregistered),
-                // The server remembers no more than that it is not there.
-                _ if *shared.state.borrow() == RegistrationState::Draining => {
-                    Renewal::Ended(RegistrationEnd::Drained)
-                }
-                _ => Renewal::Gone,
-            },
-            Code::SessionExpired | Code::EpochChanged => Renewal::Gone,
-            _ => Renewal::Failed,
-        }),
-        _ => Err(Renewal::Failed),
+    let error = match shared.client.transport.hedged(&shared.renew_call(news), shared.ttl, timeout).await {
+        Ok(Ok(answer)) => return answer.json().map_err(|_| FAILED),
+        Ok(Err(failure)) => failure.into_error(coracle_api::Effect::None),
+        Err(error) => error,
+    };
+    if let Some(reason) = error.refusal() {
+        return Err(Renewal::Ended(RegistrationEnd::Refused(reason)));
     }
+    let problem = error.problem().ok_or(FAILED)?;
+    Err(match problem.code {
+        Code::InstanceReplaced => Renewal::Ended(RegistrationEnd::Replaced),
+        Code::InstanceNotFound => match problem.extra.get("ended").and_then(|ended| ended.as_str()) {
+            Some("drained") => Renewal::Ended(RegistrationEnd::Drained),
+            Some("deregistered") => Renewal::Ended(RegistrationEnd::Deregistered),
+            // The server remembers no more than that it is not there.
+            _ if *shared.state.borrow() == RegistrationState::Draining => {
+                Renewal::Ended(RegistrationEnd::Drained)
+            }
+            _ => Renewal::Gone,
+        },
+        Code::SessionExpired | Code::EpochChanged => Renewal::Gone,
+        _ => Renewal::Failed { pause: error.pause(Duration::ZERO) },
+    })
 }

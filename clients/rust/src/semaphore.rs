@@ -23,7 +23,13 @@ impl Semaphores {
     }
 
     pub async fn list(&self) -> Result<Vec<Semaphore>, Error> {
-        all_pages(&self.client, &Call::get("/v1/semaphores")).await
+        self.list_prefix("").await
+    }
+
+    /// Those whose names begin so, for which a rule on these names is enough.
+    pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<Semaphore>, Error> {
+        let prefix = Some(prefix).filter(|it| !it.is_empty());
+        all_pages(&self.client, &Call::get("/v1/semaphores").query_some("prefix", prefix)).await
     }
 
     /// The limit, who holds permits, and who waits, in order.

@@ -126,7 +126,16 @@ impl Services {
     /// # Errors
     /// See [`Error`].
     pub async fn list(&self) -> Result<Vec<ServiceView>, Error> {
-        all_pages(&self.client, &Call::get("/v1/services")).await
+        self.list_prefix("").await
+    }
+
+    /// Those whose names begin so, for which a rule on these names is enough.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<ServiceView>, Error> {
+        let prefix = Some(prefix).filter(|it| !it.is_empty());
+        all_pages(&self.client, &Call::get("/v1/services").query_some("prefix", prefix)).await
     }
 }
 

@@ -1,6 +1,7 @@
 //! The path of a call to some node and back: endpoints, attempts, retries, deadline.
 
 mod contact;
+mod credentials;
 mod failure;
 mod hedge;
 mod route;
@@ -17,6 +18,7 @@ use reqwest::header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::contact::{Contact, Misses};
+pub(crate) use self::credentials::{Credentials, Source};
 pub(crate) use self::failure::Failure;
 use self::failure::{broken, is_unsent, timed_out, unanswered, unfit};
 pub(crate) use self::route::{Route, Routes};
@@ -34,7 +36,7 @@ pub(crate) struct Transport {
     pub(crate) routes: Routes,
     /// Time for one attempt, not counting a wait the server was asked for.
     pub(crate) attempt_timeout: Duration,
-    pub(crate) bearer: Option<String>,
+    pub(crate) credentials: Option<Arc<Credentials>>,
     /// Show calls as curl commands instead of making them.
     pub(crate) show_only: bool,
     /// Reads ask no leader, and changes are refused.
@@ -85,7 +87,7 @@ impl Transport {
     pub(crate) fn apart(&self) -> Self {
         Self {
             routes: self.routes.apart(),
-            bearer: self.bearer.clone(),
+            credentials: self.credentials.clone(),
             forgotten: self.forgotten.load(Ordering::Relaxed).into(),
             contact: Contact::default(),
             ..*self
@@ -158,7 +160,7 @@ impl Transport {
     ) -> Result<Result<(Route, reqwest::Response), Failure>, Error> {
         let (route, request) = self.request(call)?;
         let exchange = async {
-            let response = self.head(route, request).await?;
+            let response = self.proven(route, call, request).await?;
             if response.status().is_success() { Ok((route, response)) } else { Err(refusal(response).await) }
         };
         Ok(self.attempt(route, timeout, exchange).await)
@@ -169,7 +171,7 @@ impl Transport {
         let (route, request) = self.request(call)?;
         let sent = Moment::now();
         let exchange = async {
-            let response = self.head(route, request).await?;
+            let response = self.proven(route, call, request).await?;
             receive(response).await
         };
         let received = self.attempt(route, timeout, exchange).await;
@@ -213,7 +215,10 @@ impl Transport {
 
     fn request(&self, call: &Call) -> Result<(Route, reqwest::RequestBuilder), Error> {
         let stale = self.stale.then(|| call.stale()).transpose()?;
-        let call = stale.as_ref().unwrap_or(call);
+        self.build(stale.as_ref().unwrap_or(call))
+    }
+
+    fn build(&self, call: &Call) -> Result<(Route, reqwest::RequestBuilder), Error> {
         let (route, http) = self.routes.take(call)?;
         let base = self.routes.endpoint(route);
         if steps(call.bare_path()) {
@@ -233,9 +238,6 @@ impl Transport {
                 HeaderValue::try_from(value)
                     .map_err(|_| unsendable("it holds a line break or a control character"))?,
             );
-        }
-        if let Some(token) = &self.bearer {
-            request = request.bearer_auth(token);
         }
         if let Some(body) = &call.body {
             request = request.body(body.clone());
@@ -273,7 +275,12 @@ async fn refusal(response: reqwest::Response) -> Failure {
             detail: format!("{} url={}", problem.detail, url.ascii_serialization()),
             is_tls: false,
         },
-        Ok(problem) => Failure::Problem { problem: Box::new(problem), retry_after },
+        Ok(mut problem) => {
+            if let (429, Some(after)) = (status, retry_after) {
+                problem.extra.insert("retry_after".to_owned(), after.as_secs().into());
+            }
+            Failure::Problem { problem: Box::new(problem), retry_after }
+        }
         Err(error) => broken(&error),
     }
 }

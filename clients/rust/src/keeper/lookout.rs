@@ -51,6 +51,12 @@ pub(super) async fn look_out(shared: &Shared) {
 async fn quiet_up_to(shared: &Shared, after: Option<u64>) -> Option<u64> {
     let call = Call::get(format!("/v1/sessions/{}", shared.id)).query("after", after?.to_string());
     let client = shared.client.with_deadline(shared.client.transport.attempt_timeout);
-    let answer = client.send(call.waiting(STEP)).await.ok()?;
+    let answer = client.send(call.waiting(STEP)).await;
+    if let Some(pause) = answer.as_ref().err().and_then(crate::Error::retry_after) {
+        // Beyond a limit of waits there is no news, and no reason to renew.
+        tokio::time::sleep(pause.max(PAUSE)).await;
+        return after;
+    }
+    let answer = answer.ok()?;
     answer.number("coracle-revision").filter(|_| answer.status == StatusCode::NOT_MODIFIED)
 }

@@ -3,17 +3,17 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use coracle_api::{Code, SessionRenew, SessionRenewed};
+use coracle_api::{Effect, SessionRenew, SessionRenewed};
 use reqwest::Method;
 
 use super::Shared;
 use crate::backoff::Backoff;
 use crate::call::Call;
 use crate::clock::{self, Moment, TICK};
-use crate::transport::{Answer, Failure};
+use crate::transport::Answer;
 use crate::{LossReason, SessionState};
 
-/// Renew at `due`, then every third of the ttl until the session is lost.
+/// Renew at `due`, then every third of the ttl until the session is lost or a renewal is refused.
 pub(super) async fn keep(shared: &Shared, mut due: Moment) -> LossReason {
     let third = shared.ttl / 3;
     let mut backoff = Backoff::default();
@@ -26,26 +26,28 @@ pub(super) async fn keep(shared: &Shared, mut due: Moment) -> LossReason {
         let timeout = shared.client.transport.attempt_timeout.min(third).min(valid_until.left());
         // The attempt ends by its own timer, unless the machine sleeps meanwhile.
         let renewal = clock::before(Moment::now() + timeout + TICK, renew(shared, timeout)).await;
-        match renewal.unwrap_or(Err(Renewal::Failed)) {
+        match renewal.unwrap_or(Err(FAILED)) {
             Ok((answer, renewed)) => {
                 backoff.reset();
                 due = answer.sent + third;
                 let revision = answer.number("coracle-revision");
                 shared.status.send_modify(|status| status.renewed(answer.sent, revision, renewed));
             }
-            Err(Renewal::Gone) => return LossReason::Expired,
-            Err(Renewal::Failed) => {
+            Err(Renewal::Over(reason)) => return reason,
+            Err(Renewal::Failed { pause }) => {
                 shared.set_state(SessionState::Suspended);
-                due = Moment::now() + backoff.next().min(third / 2);
+                due = Moment::now() + backoff.next().min(third / 2).max(pause);
             }
         }
     }
 }
 
 enum Renewal {
-    Gone,
-    Failed,
+    Over(LossReason),
+    Failed { pause: Duration },
 }
+
+const FAILED: Renewal = Renewal::Failed { pause: Duration::ZERO };
 
 async fn renew(shared: &Shared, timeout: Duration) -> Result<(Answer, SessionRenewed), Renewal> {
     let progress = shared.progress.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -55,17 +57,17 @@ async fn renew(shared: &Shared, timeout: Duration) -> Result<(Answer, SessionRen
         Some(_) => call.json(&SessionRenew { progress: progress.clone(), meta: None }),
         None => Ok(call),
     };
-    let call = call.map_err(|_| Renewal::Failed)?;
+    let call = call.map_err(|_| FAILED)?;
     let answer = match shared.client.transport.hedged(&call, shared.ttl, timeout).await {
         Ok(Ok(answer)) => answer,
-        Ok(Err(Failure::Problem { problem, .. }))
-            if matches!(problem.code, Code::SessionExpired | Code::SessionNotFound | Code::EpochChanged) =>
-        {
-            return Err(Renewal::Gone);
+        Ok(Err(failure)) => {
+            let error = failure.into_error(Effect::None);
+            let over = error.refusal().or(super::is_gone(&error).then_some(LossReason::Expired));
+            return Err(over.map_or(Renewal::Failed { pause: error.pause(Duration::ZERO) }, Renewal::Over));
         }
-        _ => return Err(Renewal::Failed),
+        Err(_) => return Err(FAILED),
     };
-    let renewed = answer.json().map_err(|_| Renewal::Failed)?;
+    let renewed = answer.json().map_err(|_| FAILED)?;
     let mut told = shared.progress.lock().unwrap_or_else(PoisonError::into_inner);
     if *told == progress {
         *told = None;

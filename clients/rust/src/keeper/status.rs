@@ -16,6 +16,8 @@ const REMEMBERED: usize = 1024;
 pub(super) struct Status {
     pub state: SessionState,
     pub valid_until: Moment,
+    /// Why it is renewed no more, and ends with its validity.
+    pub refusal: Option<LossReason>,
     /// What was taken away last, by renewals' own account, in the order in which it was told.
     revoked: VecDeque<Lost>,
     /// Who is told each loss.
@@ -40,6 +42,7 @@ impl Status {
         Self {
             state: SessionState::Active,
             valid_until,
+            refusal: None,
             revoked: VecDeque::new(),
             readers: Vec::new(),
             seen: None,
@@ -106,7 +109,7 @@ impl Status {
             return Some(reason);
         }
         if self.valid_until.has_come() {
-            return Some(LossReason::OutOfTime);
+            return Some(self.refusal.unwrap_or(LossReason::OutOfTime));
         }
         let (claim, Grant { token, revision: granted }) = claim?;
         // A lock and permits of one name may have one token.

@@ -1,5 +1,6 @@
 //! A delivery that is being worked on: it stays ours as long as it is renewed.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use coracle_api::Span;
@@ -25,6 +26,7 @@ pub struct Job {
     lost: watch::Receiver<Option<LossReason>>,
     /// The end of its visibility, as last renewed.
     until: watch::Receiver<Moment>,
+    refusal: Arc<OnceLock<LossReason>>,
     keeper: Option<AbortHandle>,
 }
 
@@ -32,16 +34,18 @@ impl Job {
     pub(super) fn new(queue: Queue, message: Message, asked: Option<Duration>, since: Moment) -> Self {
         let (tell, lost) = watch::channel(None);
         let (renewed, until) = watch::channel(since + visibility(&message, asked).unwrap_or_default());
+        let refusal = Arc::<OnceLock<_>>::default();
         // With a session it lives with that, and nobody has to renew it here.
         let keeper = match (&message.receipt, visibility(&message, asked)) {
             (Some(receipt), Some(visibility)) => {
-                let keeping = keep(queue.clone(), receipt.clone(), asked, visibility, since, renewed);
+                let keeping =
+                    keep(queue.clone(), receipt.clone(), asked, visibility, since, renewed, refusal.clone());
                 let task = tokio::spawn(async move { tell.send_replace(Some(keeping.await)) });
                 Some(task.abort_handle())
             }
             _ => None,
         };
-        Self { queue, message, lost, until, keeper }
+        Self { queue, message, lost, until, refusal, keeper }
     }
 
     #[must_use]
@@ -69,6 +73,12 @@ impl Job {
             Some(_) if self.lost.borrow().is_some() => Duration::ZERO,
             Some(_) => self.until.borrow().left(),
         }
+    }
+
+    /// Why it is renewed no more, if a renewal was refused for who we are. It is still ours for [`Job::valid_for`].
+    #[must_use]
+    pub fn refusal(&self) -> Option<LossReason> {
+        self.refusal.get().copied()
     }
 
     /// Resolves when the delivery is no longer ours: somebody else may have it by then.
@@ -142,6 +152,7 @@ async fn keep(
     mut visibility: Duration,
     since: Moment,
     renewed: watch::Sender<Moment>,
+    refusal: Arc<OnceLock<LossReason>>,
 ) -> LossReason {
     let (mut due, mut until) = (since + visibility / 3, since + visibility);
     let (inbox, mut backoff) = (queue.inbox(), Backoff::default());
@@ -157,7 +168,14 @@ async fn keep(
             }
             Some(Ok(_)) => return LossReason::Expired,
             Some(Err(error)) if error.is_stale_receipt() => return LossReason::Expired,
-            Some(Err(_)) => due = Moment::now() + backoff.next().min(visibility / 12),
+            Some(Err(error)) => {
+                if let Some(reason) = error.refusal() {
+                    refusal.get_or_init(|| reason);
+                    clock::sleep_until(until).await;
+                    return reason;
+                }
+                due = Moment::now() + error.pause(backoff.next().min(visibility / 12));
+            }
             None => return LossReason::OutOfTime,
         }
     }

@@ -26,6 +26,11 @@ impl Contact {
         Self { fails_fast, tell, ..Self::default() }
     }
 
+    /// For another client of the same nodes.
+    pub(crate) fn copy(&self) -> Self {
+        Self { is_made: self.is_made().into(), ..Self::new(self.fails_fast, self.tell) }
+    }
+
     pub(super) fn is_made(&self) -> bool {
         self.is_made.load(Relaxed)
     }

@@ -1,5 +1,6 @@
 //! The client against scripted servers: what it sends, when it repeats, what it tells its caller.
 
+mod access;
 mod calls;
 mod claims;
 mod contact;

@@ -1,0 +1,153 @@
+//! Who the client says it is: the token of each request, and another one when that is refused.
+//!
+//! A token goes to the endpoints of its client alone: no redirect is followed, and no proxy is used.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use coracle_api::auth::{LoggedIn, Login, Secret};
+use coracle_api::{Code, Effect};
+use reqwest::{Method, RequestBuilder, Response, StatusCode};
+
+use super::failure::timed_out;
+use super::{Failure, Route, Transport, receive};
+use crate::Error;
+use crate::call::Call;
+use crate::clock::Moment;
+
+/// Where tokens come from.
+#[derive(Debug, Clone)]
+pub(crate) enum Source {
+    Token(Secret),
+    File(PathBuf),
+    Password(Login),
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Credentials {
+    source: Source,
+    /// With the time at which a login is made anew.
+    token: Mutex<Option<(Secret, Option<Moment>)>>,
+    /// Calls that come together share one login.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Credentials {
+    pub(crate) fn new(source: Source) -> Result<Self, Error> {
+        let token = match &source {
+            Source::Token(token) if reqwest::header::HeaderValue::try_from(&token.0).is_err() => {
+                return Err(Error::Invalid("the token holds a line break or a control character".to_owned()));
+            }
+            Source::Token(token) => Some(token.clone()),
+            Source::File(path) => Some(read(path).map_err(Error::Invalid)?),
+            Source::Password(_) => None,
+        };
+        Ok(Self {
+            source,
+            token: Mutex::new(token.map(|it| (it, None))),
+            turn: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Whether a token that is refused may have a successor.
+    pub(crate) fn is_renewable(&self) -> bool {
+        !matches!(self.source, Source::Token(_))
+    }
+
+    fn current(&self) -> Option<Secret> {
+        let token = self.kept().clone();
+        token.filter(|(_, until)| !until.is_some_and(Moment::has_come)).map(|(token, _)| token)
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Option<(Secret, Option<Moment>)>> {
+        self.token.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn read(path: &Path) -> Result<Secret, String> {
+    let token = std::fs::File::open(path).and_then(Secret::read_token);
+    token.map_err(|error| format!("no token in the file: {error} path={}", path.display()))
+}
+
+impl Transport {
+    /// The head of the answer to a request that says who we are.
+    pub(super) async fn proven(
+        &self,
+        route: Route,
+        call: &Call,
+        request: RequestBuilder,
+    ) -> Result<Response, Failure> {
+        let Some(credentials) = &self.credentials else { return self.head(route, request).await };
+        let token = match credentials.current() {
+            Some(token) => token,
+            None if call.is_public() => return self.head(route, request).await,
+            None => Box::pin(self.successor(credentials, route, None)).await?,
+        };
+        let spare = (credentials.is_renewable() && !call.is_public()).then(|| request.try_clone()).flatten();
+        let response = self.head(route, request.bearer_auth(&token.0)).await?;
+        let Some(spare) = spare.filter(|_| response.status() == StatusCode::UNAUTHORIZED) else {
+            return Ok(response);
+        };
+        match Box::pin(self.successor(credentials, route, Some(&token))).await {
+            Ok(next) if next == token => Ok(response),
+            Err(failure) if !failure.retry().0 => Ok(response),
+            // It may have been in the log while it waited, which whoever repeats it must know.
+            _ if !call.is_read() && !call.wait.is_zero() => Err(Failure::Broken {
+                detail: "the token has ended during a wait".to_owned(),
+                effect: Effect::Unknown,
+            }),
+            next => self.head(route, spare.bearer_auth(next?.0)).await,
+        }
+    }
+
+    /// The token to use in the place of one that was `refused`, or of none. It may be the same.
+    async fn successor(
+        &self,
+        credentials: &Credentials,
+        route: Route,
+        refused: Option<&Secret>,
+    ) -> Result<Secret, Failure> {
+        let _turn = credentials.turn.lock().await;
+        if let Some(token) = credentials.current().filter(|token| Some(token) != refused) {
+            return Ok(token);
+        }
+        let (token, until) = match &credentials.source {
+            Source::Token(token) => (token.clone(), None),
+            // It may be in the middle of being replaced.
+            Source::File(path) => (read(path).ok().or_else(|| refused.cloned()).unwrap_or_default(), None),
+            Source::Password(login) => {
+                let (sent, patience) = (Moment::now(), self.attempt_timeout);
+                let late = |_| Err(timed_out(self.routes.endpoint(route), patience));
+                let done =
+                    tokio::time::timeout(patience, self.log_in(route, login)).await.unwrap_or_else(late);
+                let LoggedIn { token, valid_for } = done.map_err(without_effect)?;
+                // No wait begins with a token that ends before it.
+                (token, Some(sent + valid_for.as_duration() / 10 * 9))
+            }
+        };
+        *credentials.kept() = Some((token.clone(), until));
+        Ok(token)
+    }
+
+    async fn log_in(&self, route: Route, login: &Login) -> Result<LoggedIn, Failure> {
+        let unfit = |error: Error| Failure::Unfit { detail: error.to_string(), is_tls: false };
+        let call = Call::new(Method::POST, "/v1/auth/login").json(login).map_err(unfit)?;
+        let (_, request) = self.build(&call).map_err(unfit)?;
+        let (.., body) = receive(self.head(route, request).await?).await?;
+        let strange =
+            || coracle_api::Problem::new(Code::Unauthenticated, "the answer to a login has no token");
+        serde_json::from_slice(&body)
+            .map_err(|_| Failure::Problem { problem: Box::new(strange()), retry_after: None })
+    }
+}
+
+/// Whatever has become of a login, the call that it was for has not been sent.
+fn without_effect(mut failure: Failure) -> Failure {
+    match &mut failure {
+        Failure::Problem { problem, .. } => problem.effect = Effect::None,
+        Failure::Broken { effect, .. } => *effect = Effect::None,
+        Failure::Absent { .. } | Failure::Unfit { .. } => {}
+    }
+    failure
+}

@@ -1,0 +1,151 @@
+//! Tokens and logins on calls and streams; refusals and limits.
+
+use std::time::{Duration, Instant};
+
+use coracle_client::api::Code;
+use coracle_client::api::auth::{RoleConfig, Secret, TokenConfig, UserConfig};
+use coracle_client::{Builder, Coracle, Expect, LossReason, SessionState};
+
+use crate::document::DOCUMENT;
+use crate::fake::{Fake, Reply, Request};
+use crate::sessions::ID;
+
+const LOGIN: &str = "POST /v1/auth/login";
+const STATUS: &str = r#"{"closed":true}"#;
+
+fn builder(server: &Fake) -> Builder {
+    Coracle::builder().endpoints([&server.url])
+}
+
+/// `GET /path` of all whose paths begin so, sorted.
+fn operations(prefix: &str) -> Vec<String> {
+    let paths = DOCUMENT["paths"].as_object().unwrap().iter().filter(|(path, _)| path.starts_with(prefix));
+    let mut all = Vec::new();
+    for (path, methods) in paths {
+        all.extend(
+            methods.as_object().unwrap().keys().map(|method| format!("{} {path}", method.to_uppercase())),
+        );
+    }
+    all.sort();
+    all
+}
+
+fn logged_in(number: u32, valid_for: &str) -> Reply {
+    Reply::json(200, format!(r#"{{"token":"planted{number}","valid_for":"{valid_for}"}}"#))
+}
+
+#[tokio::test]
+async fn calls_share_a_login_and_make_one_more_when_it_has_ended() {
+    let mut logins = 0;
+    let server = Fake::start(move |request| match request.header("authorization") {
+        None => {
+            logins += 1;
+            logged_in(logins, "12h")
+        }
+        Some("Bearer planted2") => Reply::json(200, STATUS),
+        Some(_) => Reply::problem(Code::Unauthenticated),
+    })
+    .await;
+    let builder = builder(&server).password("ann", "planted");
+    let client = builder.clone().build().unwrap();
+    let auth = client.auth();
+    futures::future::try_join_all((0..8).map(|_| auth.status())).await.unwrap();
+    assert_eq!(server.lines().iter().filter(|line| *line == LOGIN).count(), 2);
+    let shown = format!("{builder:?} {client:?} {:?}", builder.clone().bearer("planted").build());
+    assert!(!shown.contains("planted"), "{shown}");
+}
+
+#[tokio::test]
+async fn a_login_is_made_anew_before_its_end() {
+    let answer =
+        |it: &Request| if it.line() == LOGIN { logged_in(1, "0s") } else { Reply::json(200, STATUS) };
+    let server = Fake::start(answer).await;
+    let auth = builder(&server).password("ann", "a").build().unwrap().auth();
+    auth.status().await.and(auth.status().await).unwrap();
+    assert_eq!(server.lines(), [LOGIN, "GET /v1/auth/status"].repeat(2));
+}
+
+#[tokio::test]
+async fn a_wrong_password_or_token_is_tried_once_and_no_redirect_is_followed() {
+    let server = Fake::start(|_| Reply::problem(Code::Unauthenticated)).await;
+    for builder in [builder(&server).password("ann", "a"), builder(&server).bearer("a")] {
+        let error = builder.build().unwrap().kv().put("k", "v").await.unwrap_err();
+        assert_eq!(error.code(), Some(Code::Unauthenticated));
+    }
+    assert_eq!(server.seen().len(), 2);
+    let elsewhere = format!("{}/v1/limits", server.url);
+    let moved = Fake::start(move |_| Reply::json(307, "").header("location", &elsewhere)).await;
+    builder(&moved).bearer("a").build().unwrap().auth().status().await.unwrap_err();
+    assert_eq!(server.seen().len(), 2);
+}
+
+#[tokio::test]
+async fn a_token_whose_answer_is_lost_is_made_once_and_never_quoted() {
+    let mut is_first = true;
+    let server = Fake::start(move |request| {
+        if std::mem::take(&mut is_first) {
+            Reply::Cut
+        } else {
+            Reply::json(201, String::from_utf8_lossy(&request.body))
+        }
+    })
+    .await;
+    let config = TokenConfig { roles: vec!["r".into()], ..TokenConfig::default() };
+    let error = builder(&server).build().unwrap().auth().new_token("ci", &config).await.unwrap_err();
+    assert!(!format!("{error} {error:?}").contains("cor_"), "{error}");
+    let [first, second] = &server.seen()[..] else { panic!("{:?}", server.lines()) };
+    assert_eq!(first.body, second.body);
+    assert!(serde_json::from_slice::<TokenConfig>(&first.body).unwrap().token.unwrap().is_token());
+}
+
+#[tokio::test]
+async fn a_refused_session_counts_to_its_end_and_is_not_renewed_again() {
+    let session =
+        format!(r#"{{"id":"{ID}","ttl":"3s","valid_for":"3s","state":"active","holds":[],"revision":1}}"#);
+    let server = Fake::start(move |request| {
+        if request.target.contains(ID) {
+            Reply::problem(Code::PermissionDenied)
+        } else {
+            Reply::json(201, &session)
+        }
+    })
+    .await;
+    let before = Instant::now();
+    let session = builder(&server).build().unwrap().session().open().await.unwrap();
+    session.report(1, None);
+    assert_eq!(session.refused().await, LossReason::Forbidden);
+    assert_ne!(session.state(), SessionState::Active);
+    assert_eq!(session.lost().await, LossReason::Forbidden);
+    assert!(before.elapsed() >= Duration::from_millis(2900));
+    assert_eq!(server.lines().iter().filter(|line| line.contains("/renew")).count(), 1);
+}
+
+#[tokio::test]
+async fn a_limit_says_how_long_to_wait() {
+    let server = Fake::start(|_| Reply::problem(Code::LimitReached).header("retry-after", "7")).await;
+    let error = builder(&server).build().unwrap().session().open().await.unwrap_err();
+    assert_eq!((error.retry_after(), server.seen().len()), (Some(Duration::from_secs(7)), 1));
+}
+
+#[tokio::test]
+async fn each_operation_of_the_document_has_its_method() {
+    let server = Fake::start(|_| Reply::problem(Code::PermissionDenied)).await;
+    let (auth, secret) = (builder(&server).build().unwrap().auth(), Secret("s".into()));
+    let _ = (auth.me().await, auth.status().await, auth.set_closed(true).await, auth.init(&secret).await);
+    let _ = (
+        auth.login("a", &secret).await,
+        auth.logout().await,
+        auth.change_password("a", &secret, &secret).await,
+    );
+    let _ = (auth.roles().await, auth.role("a").await, auth.delete_role("a").await);
+    let _ = (auth.users().await, auth.user("a").await, auth.delete_user("a").await);
+    let _ = (auth.tokens().await, auth.token("a").await, auth.revoke_token("a").await);
+    let _ = auth.set_role("a", &RoleConfig::default(), Expect::Absent).await;
+    let _ = auth.set_user("a", &UserConfig::default(), Expect::Present).await;
+    let _ = auth.replace_token("a", &TokenConfig::default()).await;
+    let mut asked: Vec<_> =
+        server.lines().iter().map(|it| it.split('?').next().unwrap().to_owned()).collect();
+    asked.sort();
+    let documented = operations("/v1/auth/");
+    assert_eq!(asked, documented.iter().map(|it| it.replace("{name}", "a")).collect::<Vec<_>>());
+}
