@@ -7,6 +7,7 @@ mod bad_meetings;
 mod barriers;
 mod bench;
 mod claims;
+mod closed;
 mod commands;
 mod corruption;
 mod crash;

@@ -5,8 +5,8 @@ use clap_complete::Shell;
 
 use crate::connection::Connection;
 use crate::{
-    barrier, bench, cert, cluster, counter, dashes, dev, election, events, fence, group, import_etcd, kv,
-    latch, lock, queue, ready, restore, semaphore, serve, service, session, snapshot, topic, txn, upkeep,
+    access, barrier, bench, cert, cluster, counter, dashes, dev, election, events, fence, group, import_etcd,
+    kv, latch, lock, queue, ready, restore, semaphore, serve, service, session, snapshot, topic, txn, upkeep,
 };
 
 /// Coordination service: replicated keys, locks and sessions, driven by plain HTTP.
@@ -18,7 +18,7 @@ use crate::{
     after_help = "Examples:\n  coracle dev --ephemeral                     three nodes on this machine, to try things\n  \
                   coracle kv put app/color blue\n  coracle kv watch --prefix app/\n  \
                   coracle lock deploy -- ./deploy.sh\n\nExit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition \
-                  failed or not acquired, 5 unavailable,\n124 wait ran out, 125 claim lost, else that of the command run"
+                  failed or not acquired, 5 unavailable,\n6 not allowed, 124 wait ran out, 125 claim lost, else that of the command run"
 )]
 pub struct Args {
     #[command(flatten)]
@@ -97,6 +97,23 @@ pub enum Command {
     /// The cluster and its members
     #[command(subcommand)]
     Cluster(cluster::Cluster),
+    /// Close a cluster, and write its first administrator's token to a file
+    Init(access::Init),
+    /// Roles: what their holders may do, and how much
+    #[command(subcommand)]
+    Role(access::role::Role),
+    /// Users, their roles and passwords
+    #[command(subcommand)]
+    User(access::user::User),
+    /// Tokens for programs
+    #[command(subcommand)]
+    Token(access::token::Token),
+    /// Who the cluster takes you for, and what you may do
+    #[command(after_help = "Example:\n  coracle whoami --user ann")]
+    Whoami,
+    /// Open a cluster or close it again; log in and out
+    #[command(subcommand)]
+    Auth(access::Auth),
     /// Backups: save, verify, restore
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
@@ -148,7 +165,10 @@ impl Command {
         self.is_service()
             || matches!(
                 self,
-                Self::Kv(kv::Kv::Edit(_) | kv::Kv::Import(_)) | Self::Bench(_) | Self::ImportEtcd(_)
+                Self::Kv(kv::Kv::Edit(_) | kv::Kv::Import(_))
+                    | Self::Bench(_)
+                    | Self::ImportEtcd(_)
+                    | Self::Init(_)
             )
     }
 
@@ -230,7 +250,11 @@ mod tests {
     #[test]
     fn no_command_is_lost() {
         let promised = "
-            serve dev txn events compact hash bench completion version elect ready
+            serve dev txn events compact hash bench completion version elect ready init whoami
+            role set|show|ls|list|rm|delete
+            user add|set|password|show|ls|list|rm|delete
+            token new|show|ls|list|revoke|draw|rescue
+            auth status|open|close|login|logout
             kv get|put|del|ls|tree|watch|history|edit|import|export
             session ls|show|rm|new
             lock ls|show|break|transfer

@@ -1,7 +1,7 @@
 //! `cert`: certificates and the peer secret for a start, in files. No node is asked.
 
 pub mod authority;
-mod file;
+pub mod file;
 
 use std::path::{Path, PathBuf};
 
@@ -53,6 +53,9 @@ pub enum Cert {
     Secret {
         /// A new file, or - for standard output
         file: PathBuf,
+        /// Leave a file that is there, and end well
+        #[arg(long)]
+        keep: bool,
     },
 }
 
@@ -130,8 +133,9 @@ pub fn run(cert: Cert) -> Result<(), Failure> {
             let flag = if side == Side::Nodes { "--peer-tls-crl" } else { "--tls-client-crl" };
             say!("It counts as revoked at each node that has this file as its {flag}.");
         }
-        Cert::Secret { file } if file == Path::new("-") => println!("{}", Secret::draw()?),
-        Cert::Secret { file } => {
+        Cert::Secret { file, .. } if file == Path::new("-") => println!("{}", Secret::draw()?),
+        Cert::Secret { file, keep: true } if file.exists() => {}
+        Cert::Secret { file, .. } => {
             file::vacant([&file], "choose another; `coracle cert secret - >> FILE` adds a second secret")?;
             file::write(&file, &(Secret::draw()? + "\n"), Access::Owner, false)?;
             say!("Give each node a copy: coracle serve --peer-secret-file {}", file.display());

@@ -1,10 +1,11 @@
 //! Holding a claim, a lock, permits or leadership, with or without a command under it.
 
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::time::Duration;
 
 use coracle_client::api::Span;
-use coracle_client::{Acquire, ClaimGuard, Error};
+use coracle_client::{Acquire, ClaimGuard, Error, Session};
 use serde::Serialize;
 
 use crate::bytes_arg::readable;
@@ -58,7 +59,10 @@ pub async fn hold(connection: &Connection, acquire: Acquire, args: Terms) -> Res
     if args.command.is_empty() {
         return hold_until_interrupted(connection, guard, signals).await;
     }
-    let end = run(&guard, &args.command, grace, &signals).await;
+    let end = tokio::select! {
+        end = run(&guard, &args.command, grace, &signals) => end,
+        never = tell_refusal(guard.session()) => match never {},
+    };
     if end.as_ref().is_ok_and(|end| end.is_lost) {
         if end.is_ok_and(|end| end.code() == 128 + Signal::SIGKILL as u8) {
             say!("coracle: claim lost, killing the command");
@@ -76,6 +80,13 @@ pub async fn hold(connection: &Connection, acquire: Acquire, args: Terms) -> Res
         0 => Ok(()),
         code => Err(Failure::Exit(code)),
     }
+}
+
+/// Say at once that a session is renewed no more, and for how long it still counts.
+pub async fn tell_refusal(session: &Session) -> Infallible {
+    let why = session.refused().await;
+    say!("coracle: the renewal was refused: {why} valid_for={}", Span::from(session.valid_for()));
+    std::future::pending().await
 }
 
 /// Run the command to its end, or to the end of the claim.
@@ -167,6 +178,7 @@ async fn hold_until_interrupted(
     connection.output().item(&held, &fields)?;
     say!("coracle: held until interrupted claim={}", readable(held.claim.as_bytes()));
     tokio::select! {
+        never = tell_refusal(guard.session()) => match never {},
         reason = guard.lost() => {
             say!("coracle: claim lost: {reason}");
             Err(Failure::Exit(CLAIM_LOST))

@@ -150,7 +150,7 @@ pub fn lower(word: &impl std::fmt::Debug) -> String {
 /// Our version, and that of the node that answers, if one does.
 pub async fn version(connection: &Connection) -> Result<(), Failure> {
     let ours = env!("CARGO_PKG_VERSION");
-    let client = connection.client_of(&connection.url, Duration::from_secs(2))?;
+    let client = connection.nameless().client_of(&connection.url, Duration::from_secs(2))?;
     let (server, reason) = match client.version().await {
         Ok(version) => (Some(version.version), None),
         Err(shown @ coracle_client::Error::Shown(_)) => return Err(shown.into()),

@@ -104,7 +104,8 @@ pub fn line(connection: &Connection, members: &[Member]) -> String {
     }
     urls.truncate(NAMED);
     let urls = if urls.is_empty() { connection.url.clone() } else { urls.join(",") };
-    format!("coracle serve --join {}", quote(&urls))
+    let token = if connection.proof.is_of_the_cluster() { " --join-token-file admin.token" } else { "" };
+    format!("coracle serve --join {}{token}", quote(&urls))
 }
 
 /// The line that starts this very member.

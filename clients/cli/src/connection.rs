@@ -9,6 +9,7 @@ use coracle_client::{Coracle, Error, TlsOptions};
 
 use crate::exit::{Failure, UNAVAILABLE, code_of};
 use crate::output::{Format, Output};
+use crate::proof::{self, Proof};
 
 pub const DEFAULT_URL: &str = "http://127.0.0.1:7070";
 pub const TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,9 +45,11 @@ pub struct Connection {
         value_parser = any_path()
     )]
     pub key: Option<PathBuf>,
-    /// Bearer token
-    #[arg(long, global = true, env = "CORACLE_TOKEN", hide_env_values = true, value_name = "TOKEN", value_parser = any_text())]
-    pub token: Option<String>,
+    #[command(flatten)]
+    pub who: proof::Flags,
+    /// What those flags and their variables come to.
+    #[arg(skip)]
+    pub proof: Proof,
     #[arg(long, global = true, value_name = "DURATION")]
     #[arg(
         help = "Time for one call with all its retries; waits come on top. If given, a node that does not listen yet is waited for, too [env: CORACLE_TIMEOUT] [default: 30s]"
@@ -86,10 +89,7 @@ impl Connection {
         if self.url.is_empty() && is_empty("CORACLE_URL") {
             DEFAULT_URL.clone_into(&mut self.url);
         }
-        self.token.take_if(|token| token.trim().is_empty());
-        if self.token.as_ref().is_some_and(|token| token.contains(char::REPLACEMENT_CHARACTER)) {
-            return Err(Failure::Usage("the token is not UTF-8".into()));
-        }
+        self.proof = self.who.proof(self.url == DEFAULT_URL)?;
         let variable = std::env::var_os("CORACLE_TIMEOUT").filter(|text| !text.is_empty());
         if let (None, Some(text)) = (self.timeout, variable) {
             let timeout = text.to_string_lossy().parse();
@@ -114,10 +114,8 @@ impl Connection {
 
     /// A client of the cluster, in the trace of whoever has started this command.
     pub fn client(&self) -> Result<Coracle, Failure> {
-        let client = self
-            .builder([self.url.as_str()])
-            .on_waiting(|why| say!("coracle: still trying: {why}"))
-            .build()?;
+        let client =
+            self.builder(&self.url)?.on_waiting(|why| say!("coracle: still trying: {why}")).build()?;
         // One that is not valid is as good as none, here as at the server.
         Ok(match std::env::var("TRACEPARENT").ok().and_then(|text| text.parse().ok()) {
             Some(trace) => client.with_traceparent(trace),
@@ -127,26 +125,41 @@ impl Connection {
 
     /// A client of one node only, for questions about that node.
     pub fn client_of(&self, url: &str, deadline: Duration) -> Result<Coracle, Failure> {
-        Ok(self.builder([url]).deadline(deadline).build()?)
+        Ok(self.builder(url)?.deadline(deadline).build()?)
     }
 
-    fn builder<'a>(&self, urls: impl IntoIterator<Item = &'a str>) -> coracle_client::Builder {
+    /// For calls that need no name: no password is asked for and no file is read. A proxy may still want its token.
+    pub fn nameless(&self) -> Self {
+        let proof = Some(self.proof.clone()).filter(|it| matches!(it, Proof::Token(_)));
+        Self { proof: proof.unwrap_or_default(), ..self.clone() }
+    }
+
+    /// Whether a node may be told who we are: it was named, or the cluster lists it with the scheme of all that were.
+    fn is_trusted(&self, urls: &str) -> bool {
+        let each = |urls: &str| -> Vec<String> {
+            let urls = urls.split(',').map(|url| url.trim().trim_end_matches('/').to_lowercase());
+            urls.filter(|url| !url.is_empty()).collect()
+        };
+        let (named, is_secure) = (each(&self.url), |url: &String| url.starts_with("https://"));
+        each(urls)
+            .iter()
+            .all(|url| named.contains(url) || named.iter().all(|it| is_secure(it) == is_secure(url)))
+    }
+
+    fn builder(&self, urls: &str) -> Result<coracle_client::Builder, Failure> {
         let tls = TlsOptions {
             ca_file: self.cacert.clone(),
             cert_file: self.cert.clone(),
             key_file: self.key.clone(),
         };
-        let mut builder = Coracle::builder()
-            .endpoints(urls)
+        let builder = Coracle::builder()
+            .endpoints([urls])
             .tls(tls)
             .deadline(self.timeout.map_or(TIMEOUT, Span::as_duration))
             .fail_fast(self.timeout.is_none())
             .stale(self.stale)
             .show_only(self.curl);
-        if let Some(token) = &self.token {
-            builder = builder.bearer(token);
-        }
-        builder
+        if self.curl || !self.is_trusted(urls) { Ok(builder) } else { self.proof.give(builder) }
     }
 
     pub fn output(&self) -> Output {
@@ -158,8 +171,11 @@ impl Connection {
 fn meant(name: &str) -> Option<String> {
     let rest = name.strip_prefix("CORACLE_")?.replace('_', "").to_uppercase();
     let is_url = ["ADDR", "ADDRESS", "HTTPADDR", "ENDPOINT", "ENDPOINTS"].contains(&&*rest);
-    let is_near = |known: &&str| strsim::osa_distance(&rest, known) <= 1 || (is_url && *known == "URL");
-    let known = ["URL", "CACERT", "CERT", "KEY", "TOKEN", "TIMEOUT"].into_iter().find(is_near)?;
+    let is_near = |known: &&str| {
+        strsim::osa_distance(&rest, &known.replace('_', "")) <= 1 || (is_url && *known == "URL")
+    };
+    let known = ["URL", "CACERT", "CERT", "KEY", "TOKEN", "TOKEN_FILE", "USER", "PASSWORD_FILE", "TIMEOUT"];
+    let known = known.into_iter().find(is_near).or((rest == "PASSWORD").then_some("PASSWORD_FILE"))?;
     Some(format!("CORACLE_{known}"))
 }
 
@@ -169,10 +185,36 @@ where
     F: IntoFuture<Output = Result<T, Error>>,
 {
     loop {
-        match call().await {
-            Err(error) if code_of(&error) == UNAVAILABLE => say!("coracle: trying again: {error}"),
+        let pause = match call().await {
+            Err(error) if code_of(&error) == UNAVAILABLE => {
+                say!("coracle: trying again: {error}");
+                error.retry_after().unwrap_or_default()
+            }
             answer => return answer,
+        };
+        tokio::time::sleep(pause.max(Duration::from_millis(500))).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use crate::args::Args;
+
+    #[test]
+    fn a_member_is_told_who_we_are_only_by_the_scheme_that_was_named() {
+        for (named, listed, is_trusted) in [
+            ("https://a:1", "https://b:1", true),
+            ("a:1", "http://b:1", true),
+            ("https://a:1", "http://a:1", false),
+            ("HTTPS://a:1", "b:1", false),
+            ("https://a:1", "https://b:1,http://c:1", false),
+            ("https://a:1,http://b:1", "http://b:1/", true),
+            ("https://a:1,http://b:1", "http://c:1", false),
+        ] {
+            let connection = Args::parse_from(["coracle", "whoami", "-u", named]).connection;
+            assert_eq!(connection.is_trusted(listed), is_trusted, "{named} {listed}");
         }
-        tokio::time::sleep(Duration::from_millis(500)).await;
     }
 }

@@ -10,6 +10,8 @@ use coracle_client::Error;
 use coracle_client::api::{Span, Value};
 use coracle_client::curl::{self, escape, quote};
 
+use crate::access::Auth;
+use crate::access::token::Token;
 use crate::args::Command;
 use crate::connection::Connection;
 use crate::exit::Failure;
@@ -99,11 +101,15 @@ pub fn show(
             | Command::Dev(_)
             | Command::Cert(_)
             | Command::Snapshot(Snapshot::Verify { .. } | Snapshot::Restore(_))
+            | Command::Token(Token::Draw | Token::Rescue { .. })
             | Command::Recover(_)
             | Command::Completion { .. }
     ) {
         return Err(Failure::Usage("this command makes no call; there is no curl command for it".into()));
     }
+    // These have what they prove in their bodies.
+    let is_nameless = matches!(command, Command::Init(_) | Command::Auth(Auth::Login));
+    let shown = if is_nameless { connection.nameless() } else { connection.clone() };
     let file = command.value_file().cloned();
     let runs_another = command.may_run_another() && std::env::args_os().any(|word| word == "--");
     match run(connection, command) {
@@ -111,7 +117,7 @@ pub fn show(
             if runs_another {
                 say!("coracle: the line goes on until Ctrl-C, and does not run the command behind --");
             }
-            Err(Error::Shown(complete(connection, line, file.as_ref())).into())
+            Err(Error::Shown(complete(&shown, line, file.as_ref())).into())
         }
         other => other,
     }
@@ -129,12 +135,8 @@ pub fn complete(connection: &Connection, line: String, file: Option<&PathBuf>) -
     for (option, file) in [("cacert", named(connection.cacert.as_ref())), ("cert", cert), ("key", key)] {
         line.extend(file.map(|file| format!(" --{option} {}", quote(&file))));
     }
-    match &connection.token {
-        // A secret that was not typed is not printed.
-        Some(token) if std::env::var("CORACLE_TOKEN").is_ok_and(|set| set.trim() == token) => {
-            line + r#" -H "authorization: Bearer $CORACLE_TOKEN""#
-        }
-        Some(token) => format!("{line} -H {}", quote(&format!("authorization: Bearer {token}"))),
-        None => line,
-    }
+    let Some(proof) = connection.proof.for_curl() else { return line };
+    // A script goes on at URLs that the cluster lists.
+    let is_secure = connection.url.trim().to_lowercase().starts_with("https://");
+    format!("{line}{} {proof}", if is_secure { " --proto '=https'" } else { "" })
 }

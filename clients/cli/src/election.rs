@@ -12,6 +12,7 @@ use crate::curl::Request;
 use crate::exit::Failure;
 use crate::kv_watch::follow;
 use crate::output::{self, Format};
+use crate::which::Beginning;
 use crate::{claim, input};
 
 const EXAMPLES: &str = "Examples:
@@ -41,7 +42,7 @@ pub struct Elect {
 pub enum Election {
     /// List elections in which somebody leads
     #[command(after_help = "Example:\n  coracle election ls")]
-    Ls,
+    Ls(Beginning),
     /// Who leads, what it says, and who would follow
     #[command(
         after_help = "Examples:\n  coracle election show cron\n  coracle election show cron -o raw    what the leader says"
@@ -89,8 +90,8 @@ pub async fn run(connection: &Connection, election: Election) -> Result<(), Fail
     let client = connection.client()?;
     let output = connection.output();
     match election {
-        Election::Ls => {
-            let all = client.elections().list().await?;
+        Election::Ls(prefix) => {
+            let all = client.elections().list_prefix(prefix.text()?).await?;
             output.list(&all, &["ELECTION", "LEADER", "TOKEN", "SAYS", "CANDIDATES"], |election| {
                 let leader = election.leader.as_ref();
                 vec![

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use coracle_client::Error;
+use coracle_client::api::Code;
 
 pub const ERROR: u8 = 1;
 pub const USAGE: u8 = 2;
@@ -12,6 +13,8 @@ pub const NOT_FOUND: u8 = 3;
 pub const REFUSED: u8 = 4;
 /// No node answers, or none can.
 pub const UNAVAILABLE: u8 = 5;
+/// The cluster does not know us, or no role allows it.
+pub const NOT_ALLOWED: u8 = 6;
 pub const WAIT_RAN_OUT: u8 = 124;
 pub const CLAIM_LOST: u8 = 125;
 /// The next three are those of a shell.
@@ -60,6 +63,9 @@ impl Failure {
 pub fn code_of(error: &Error) -> u8 {
     match error {
         Error::Problem(problem) => match problem.status {
+            401 | 403 if matches!(problem.code, Code::Unauthenticated | Code::PermissionDenied) => {
+                NOT_ALLOWED
+            }
             404 => NOT_FOUND,
             409 | 412 => REFUSED,
             429 | 502 | 503 | 504 => UNAVAILABLE,
@@ -102,7 +108,7 @@ impl From<serde_json::Error> for Failure {
 #[cfg(test)]
 mod tests {
     use coracle_client::LossReason;
-    use coracle_client::api::{Code, Effect, Problem};
+    use coracle_client::api::{Effect, Problem};
 
     use super::*;
 
@@ -117,6 +123,8 @@ mod tests {
             (Code::NoLeader, 5),
             (Code::CommitTimeout, 5),
             (Code::RateLimited, 5),
+            (Code::Unauthenticated, 6),
+            (Code::PermissionDenied, 6),
             (Code::InvalidArgument, 1),
             (Code::TooLarge, 1),
             (Code::Compacted, 1),

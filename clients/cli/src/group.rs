@@ -76,7 +76,8 @@ pub async fn run(connection: &Connection, group: Group) -> Result<(), Failure> {
                 tokio::select! {
                     () = signals.stop() => break,
                     () = membership.removed() => {
-                        say!("coracle: taken out of the group group={group} id={id}");
+                        let why = membership.refusal().map(|why| format!(": {why}")).unwrap_or_default();
+                        say!("coracle: taken out of the group{why} group={group} id={id}");
                         return Err(Failure::Exit(CLAIM_LOST));
                     }
                     changed = ups_and_downs.changed() => {

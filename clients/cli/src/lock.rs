@@ -7,6 +7,7 @@ use crate::bytes_arg::readable;
 use crate::connection::Connection;
 use crate::curl::Request;
 use crate::exit::Failure;
+use crate::which::Beginning;
 use crate::{claim, output};
 
 const EXAMPLES: &str = "Examples:
@@ -36,7 +37,7 @@ pub enum Action {
     Hold(Hold),
     /// List locks that somebody holds or waits for
     #[command(after_help = "Example:\n  coracle lock ls -o ndjson")]
-    Ls,
+    Ls(Beginning),
     /// Who holds a lock, and who waits
     #[command(after_help = "Example:\n  coracle lock show deploy")]
     Show { name: String },
@@ -82,7 +83,7 @@ pub async fn run(connection: &Connection, lock: Lock) -> Result<(), Failure> {
     match lock.action {
         None => hold(connection, lock.hold).await,
         Some(Action::Hold(args)) => hold(connection, args).await,
-        Some(Action::Ls) => list(connection).await,
+        Some(Action::Ls(prefix)) => list(connection, &prefix).await,
         Some(Action::Show { name }) => show(connection, &name).await,
         Some(Action::Break { name, reason }) => {
             let broken = connection.client()?.locks().break_holds(&name, &reason).await?;
@@ -124,8 +125,8 @@ fn tell_if_closed(lock: &coracle_client::api::Lock) {
     }
 }
 
-async fn list(connection: &Connection) -> Result<(), Failure> {
-    let locks = connection.client()?.locks().list().await?;
+async fn list(connection: &Connection, prefix: &Beginning) -> Result<(), Failure> {
+    let locks = connection.client()?.locks().list_prefix(prefix.text()?).await?;
     locks.iter().for_each(tell_if_closed);
     connection.output().list(&locks, &["LOCK", "HOLDERS", "WAITING", "TOKEN", "OWNER", "SINCE"], |lock| {
         let first = lock.holders.first();

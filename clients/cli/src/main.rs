@@ -5,6 +5,7 @@
 #[macro_use]
 mod say;
 
+mod access;
 mod args;
 mod barrier;
 mod bench;
@@ -45,7 +46,9 @@ mod kv_watch;
 mod latch;
 mod lock;
 mod output;
+mod password;
 mod progress;
+mod proof;
 mod queue;
 mod ready;
 mod restore;
@@ -130,6 +133,12 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                     Command::Txn(txn) => txn::run(connection, txn).await,
                     Command::Events(events) => events::run(connection, events).await,
                     Command::Cluster(cluster) => cluster::run(connection, cluster).await,
+                    Command::Init(init) => access::init(connection, init).await,
+                    Command::Role(role) => access::role::run(connection, role).await,
+                    Command::User(user) => access::user::run(connection, user).await,
+                    Command::Token(token) => access::token::run(connection, token).await,
+                    Command::Whoami => access::whoami(connection).await,
+                    Command::Auth(auth) => access::run(connection, auth).await,
                     Command::Snapshot(snapshot) => snapshot::run(connection, snapshot).await,
                     Command::ImportEtcd(import) => import_etcd::run(connection, import).await,
                     Command::Ready => ready::run(connection).await,
@@ -155,6 +164,13 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                 say!("coracle: {error}");
                 say!("coracle: to look without a leader add --stale: it shows what the answering node has");
                 return Err(Failure::Exit(exit::UNAVAILABLE));
+            }
+            if let Err(Failure::Client(error)) = &result
+                && let Some(advice) = error.problem().and_then(|problem| connection.proof.advice(problem))
+            {
+                say!("coracle: {error}");
+                say!("coracle: {advice}");
+                return Err(Failure::Exit(exit::NOT_ALLOWED));
             }
             result
         }

@@ -22,7 +22,7 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
     let patience = connection.timeout.map_or(BRIEFLY, Span::as_duration);
     // A client of all would be content with any.
     for url in connection.url.trim_end_matches([',', ' ']).split(',') {
-        connection.client_of(url, patience)?.ready().await?;
+        connection.nameless().client_of(url, patience)?.ready().await?;
     }
     connection.output().item(&json!({"ready": true}), &[("ready", "true".to_owned())])
 }

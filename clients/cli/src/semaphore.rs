@@ -8,6 +8,7 @@ use crate::claim;
 use crate::connection::Connection;
 use crate::curl::Request;
 use crate::exit::Failure;
+use crate::which::Beginning;
 
 const EXAMPLES: &str = "Examples:
   coracle semaphore gpu --limit 4 -- ./train.sh           one of four at a time
@@ -34,7 +35,7 @@ pub enum Action {
     Hold(Hold),
     /// List semaphores
     #[command(after_help = "Example:\n  coracle semaphore ls -o ndjson")]
-    Ls,
+    Ls(Beginning),
     /// The limit, who holds permits, and who waits
     #[command(after_help = "Example:\n  coracle semaphore show gpu")]
     Show { name: String },
@@ -84,8 +85,8 @@ pub async fn run(connection: &Connection, semaphore: Semaphore) -> Result<(), Fa
     match semaphore.action {
         None => hold(connection, semaphore.hold).await,
         Some(Action::Hold(args)) => hold(connection, args).await,
-        Some(Action::Ls) => {
-            let all = connection.client()?.semaphores().list().await?;
+        Some(Action::Ls(prefix)) => {
+            let all = connection.client()?.semaphores().list_prefix(prefix.text()?).await?;
             connection.output().list(
                 &all,
                 &["SEMAPHORE", "LIMIT", "FREE", "HOLDERS", "WAITING"],

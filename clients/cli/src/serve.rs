@@ -101,7 +101,13 @@ pub fn flag_of_clients(words: &[OsString]) -> Option<clap::Error> {
         ("--cert", "a node's certificate is --tls-cert"),
         ("--key", "a node's key is --tls-key"),
         ("--cacert", "a node trusts --tls-client-ca, --peer-tls-ca and --join-ca"),
-        ("--token", "a node asks for no token, and --tls-client-auth required keeps strangers out"),
+        (
+            "--token",
+            "--admin-token-file closes a new cluster, and --tls-client-auth required keeps strangers out",
+        ),
+        ("--token-file", "--admin-token-file closes a new cluster, and --join-token-file joins a closed one"),
+        ("--user", "a node runs as whoever starts it, and --admin-token-file closes a new cluster"),
+        ("--password-file", "--admin-token-file closes a new cluster"),
         ("--url", "a node takes --listen, --advertise-url and --join"),
     ];
     let own = &words[words.iter().position(|word| word == "serve")?..];

@@ -13,6 +13,7 @@ use crate::curl::Request;
 use crate::exit::Failure;
 use crate::output::Format;
 use crate::service_run;
+use crate::which::Beginning;
 
 #[derive(Debug, Subcommand)]
 pub enum Service {
@@ -24,7 +25,7 @@ pub enum Service {
     Deregister { name: String, id: String },
     /// List services
     #[command(after_help = "Example:\n  coracle service ls")]
-    Ls,
+    Ls(Beginning),
     /// The instances of a service
     #[command(after_help = "Example:\n  coracle service show web")]
     Show { name: String },
@@ -197,7 +198,7 @@ pub async fn run(connection: &Connection, service: Service) -> Result<(), Failur
             let done = connection.client()?.service(name).deregister(&id).await?;
             connection.output().item(&done, &[("deregistered", done.deleted.to_string())])
         }
-        Service::Ls => list(connection).await,
+        Service::Ls(prefix) => list(connection, &prefix).await,
         Service::Show { name } => {
             let shown = connection.client()?.service(name).show().await?;
             if shown.degraded {
@@ -256,8 +257,8 @@ async fn register(connection: &Connection, args: Register) -> Result<(), Failure
     service_run::register(&service, &args.name, &id, instance, &args.command, args.linger.into()).await
 }
 
-async fn list(connection: &Connection) -> Result<(), Failure> {
-    let services = connection.client()?.services().list().await?;
+async fn list(connection: &Connection, prefix: &Beginning) -> Result<(), Failure> {
+    let services = connection.client()?.services().list_prefix(prefix.text()?).await?;
     let header = ["SERVICE", "INSTANCES", "HEALTHY", "EJECTED", "PERMANENT"];
     connection.output().list(&services, &header, |service| {
         vec![

@@ -47,7 +47,7 @@ pub async fn register(
                 if let RegistrationState::Ended(end) = state {
                     is_registered = false;
                     if running.is_none() {
-                        break Stop::Exit(if end == RegistrationEnd::Replaced { CLAIM_LOST } else { 0 });
+                        break Stop::Exit(if matches!(end, RegistrationEnd::Replaced | RegistrationEnd::Refused(_)) { CLAIM_LOST } else { 0 });
                     }
                 }
             }
@@ -136,6 +136,9 @@ fn tell(state: RegistrationState) {
         RegistrationState::Ended(RegistrationEnd::Drained) => "drained",
         RegistrationState::Ended(RegistrationEnd::Deregistered) => "deregistered by somebody else",
         RegistrationState::Ended(RegistrationEnd::Replaced) => "somebody else has registered this id",
+        RegistrationState::Ended(RegistrationEnd::Refused(why)) => {
+            &format!("the registration ends with its ttl: {why}")
+        }
     };
     say!("coracle: {text}");
 }

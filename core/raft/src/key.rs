@@ -77,7 +77,12 @@ pub fn signed(by: &PublicKey, text: &[u8], signature: &Signature) -> bool {
 /// as empty.
 #[must_use]
 pub fn is_trace(name: &std::ffi::OsStr) -> bool {
-    ["LOCK", "IDENTITY.new", FILE, "KEY.new"].iter().any(|trace| name == *trace) || is_of_volume(name)
+    // These close a new cluster, and so are there before it.
+    let of_founders = ["ADMIN", "admin.token", "peer.secret"];
+    let whole = name.to_str().map(|name| name.strip_suffix(".new").unwrap_or(name));
+    ["LOCK", "IDENTITY.new", FILE, "KEY.new"].iter().any(|trace| name == *trace)
+        || whole.is_some_and(|name| of_founders.contains(&name))
+        || is_of_volume(name)
 }
 
 /// Whether a node makes what has this name in its directory.

@@ -78,6 +78,12 @@ impl App {
         self.node.read(|store| store.policy().is_closed())
     }
 
+    /// Whether the cluster is closed, or this node is about to close it.
+    #[must_use]
+    pub fn turns_strangers_away(&self) -> bool {
+        self.gate.is_closing.load(Ordering::Relaxed) || self.is_closed()
+    }
+
     /// Write down a call that administers, or one that is [refused](refusal_of).
     pub fn audit(&self, deed: Deed<'_>, ending: Ending) {
         let (outcome, revision, refusal) = match ending {

@@ -27,6 +27,10 @@ pub async fn is_ready(app: &App, deadline: Instant) -> Checks {
     } else {
         app.node.read_barrier(deadline).await.err().map(|circumstance| unread(app, &circumstance))
     };
+    let is_closing = app.turns_strangers_away() && !app.is_closed();
+    let read = read.or_else(|| {
+        is_closing.then(|| "the new cluster has no administrator yet: the log says why".to_owned())
+    });
     let space = match (status.full, status.state_full) {
         (true, _) => Some("no space for the log".to_owned()),
         (false, true) => Some("no space for checkpoints".to_owned()),

@@ -3,8 +3,10 @@
 //! Each is said at the start, in `/readyz?verbose`, in the metrics and at `/`. None makes a node unready.
 
 use std::fmt;
+use std::net::SocketAddr;
 
 use coracle_host::Config;
+use coracle_host::config::ClientAuth;
 
 use crate::App;
 
@@ -12,6 +14,8 @@ use crate::App;
 pub struct Door {
     pub name: &'static str,
     pub is_open: bool,
+    /// A node knows it only when it has caught up, and it may change while the node runs.
+    pub rests_on_the_log: bool,
     /// What anybody can do while it is open.
     pub danger: &'static str,
     /// What closes it.
@@ -27,7 +31,7 @@ impl fmt::Display for Door {
 /// Every door, open or not.
 #[must_use]
 pub fn doors(app: &App) -> Vec<Door> {
-    vec![peers(&app.config)]
+    vec![peers(&app.config), clients(&app.config, app.turns_strangers_away())]
 }
 
 /// Those that are open.
@@ -39,8 +43,8 @@ fn peers(config: &Config) -> Door {
     let has_proof = config.peer_secret_file.is_some() || config.peer_tls_cert.is_some();
     Door {
         name: "peers",
-        is_open: !config.peer_listen.ip().to_canonical().is_loopback()
-            && (!has_proof || config.peer_allow_plain),
+        rests_on_the_log: false,
+        is_open: is_reachable(config.peer_listen) && (!has_proof || config.peer_allow_plain),
         danger: "Whoever reaches the port for peers can speak as a member, and read and change everything",
         remedy: if has_proof {
             "Once all members have the secret or certificates, start each without --peer-allow-plain"
@@ -50,9 +54,46 @@ fn peers(config: &Config) -> Door {
     }
 }
 
+fn clients(config: &Config, is_closed: bool) -> Door {
+    Door {
+        name: "clients",
+        rests_on_the_log: true,
+        is_open: [config.listen].into_iter().chain(config.etcd_listen).any(is_reachable)
+            && config.tls_client_auth != ClientAuth::Required
+            && !is_closed,
+        danger: "Whoever reaches the port for clients can read and change everything",
+        remedy: "`coracle init` closes it without a restart; /docs/SECURITY says how while programs use it",
+    }
+}
+
+fn is_reachable(address: SocketAddr) -> bool {
+    !address.ip().to_canonical().is_loopback()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_port_for_clients_is_open_beyond_loopback_unless_each_must_prove_itself() {
+        let wide = ("listen", "0.0.0.0:1");
+        let tls = |mode| {
+            [wide, ("tls_cert", "c"), ("tls_key", "k"), ("tls_client_ca", "a"), ("tls_client_auth", mode)]
+        };
+        for (flags, is_open) in [
+            (&[][..], false),
+            (&[wide], true),
+            (&[("etcd_listen", "10.0.0.1:2379")], true),
+            (&[("metrics_listen", "10.0.0.1:2")], false),
+            (&tls("optional"), true),
+            (&tls("required"), false),
+        ] {
+            let all = flags.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
+            let config = Config::load(all, [], None).unwrap();
+            assert_eq!(clients(&config, false).is_open, is_open, "{flags:?}");
+            assert!(!clients(&config, true).is_open);
+        }
+    }
 
     #[test]
     fn the_port_for_peers_is_open_beyond_loopback_unless_each_must_prove_itself() {

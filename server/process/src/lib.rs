@@ -2,6 +2,7 @@
 
 pub mod backup;
 mod certificates;
+mod closing;
 mod export;
 mod home;
 mod join;
@@ -13,6 +14,7 @@ mod signals;
 mod start;
 mod systemd;
 
+pub use closing::{is_asked, rescue};
 pub use coracle_host::{Config, config, telemetry};
 pub use coracle_http::{JsonBody, document as openapi};
 pub use restore::{Beginning, Refounded, Restored, recover, restore};

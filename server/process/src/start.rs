@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_app::{App, openings};
+use coracle_app::App;
 use coracle_host::addresses::{self, Told};
 use coracle_host::audit;
 use coracle_host::config::{self, Config};
@@ -21,6 +21,7 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout_at};
 
 use crate::certificates::Port;
+use crate::closing::{self, Closing};
 use crate::export::{Collector, Export};
 use crate::home::Home;
 use crate::reload::{Reload, Source};
@@ -55,6 +56,8 @@ pub enum RunError {
     Start(#[from] StartError),
     #[error("cannot join the cluster: {0}")]
     Join(String),
+    #[error("cannot found a closed cluster: {0}")]
+    Closing(String),
     #[error("the node stopped by itself: {0}")]
     Stopped(Arc<str>),
     #[error("cannot write the audit log: {reason} path={}", path.display())]
@@ -119,6 +122,7 @@ pub struct Server {
     listening: Listening,
     export: Option<Export>,
     reload: Reload,
+    _closing: Closing,
     /// Open until the node is closed.
     _probes: Option<Probes>,
 }
@@ -131,6 +135,8 @@ impl Server {
     /// See [`RunError`]; nothing is left running.
     pub async fn start(mut config: Config) -> Result<Self, RunError> {
         config.check()?;
+        let home = Home::of(&config);
+        closing::settle_peer_secret(&home, &mut config).map_err(RunError::Closing)?;
         let (clients, peers) = (Source::read(Port::Clients, &config)?, Source::read(Port::Peers, &config)?);
         let acceptor = Acceptor::new(clients.keyring.clone());
         let probes = probes(&config).await?;
@@ -139,7 +145,6 @@ impl Server {
         let audit = audit
             .map(|path| audit::File::open(&path).map_err(|reason| RunError::Audit { path, reason }))
             .transpose()?;
-        let home = Home::of(&config);
         let own = home.settle(&mut config).await;
         let listener = TcpListener::bind(config.listen)
             .await
@@ -155,6 +160,7 @@ impl Server {
         let member = Member::new(config.name.clone(), peer, client.clone());
         let options =
             Options { is_advertised, keyring: peers.keyring.clone(), ..options(&config, member, start) };
+        closing::leave_request(&home, &config).map_err(RunError::Closing)?;
         let node = Node::start(options, || Box::new(Recipes)).await?;
         if let Some(warning) = crate::modes::close(&config.data) {
             tracing::warn!("{warning}");
@@ -175,9 +181,7 @@ impl Server {
             edge.gate.audit.write_to(file);
         }
         let reload = Reload::start(&edge, [clients, peers]);
-        for door in openings::open(&edge) {
-            tracing::warn!(door = door.name, "OPEN: {door}");
-        }
+        let closing = Closing::start(&edge.app, &node);
         tokio::spawn(edge.app.clone().find_itself());
         crate::backup::start(&edge.app);
         let listening = coracle_http::listen(listeners, acceptor, edge.clone());
@@ -185,7 +189,7 @@ impl Server {
             probes.show(edge.clone());
         }
         let export = collector.map(|collector| collector.export(&edge));
-        Ok(Self { node, edge, address, listening, export, reload, _probes: probes })
+        Ok(Self { node, edge, address, listening, export, reload, _closing: closing, _probes: probes })
     }
 
     /// What SIGHUP does: files that others replace are read or opened anew.

@@ -59,6 +59,10 @@ impl Shell {
         .await;
     }
 
+    pub fn screen(&self) -> &str {
+        &self.screen
+    }
+
     /// Closes the window.
     pub fn hang_up(&mut self) {
         self.terminal = None;

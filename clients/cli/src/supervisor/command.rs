@@ -29,7 +29,7 @@ impl<'a> Command<'a> {
     pub fn new(argv: &[OsString]) -> Self {
         let rules = Rules { lease: None, grace: GRACE, mark: Mark::new() };
         let mut process = std::process::Command::new(program::running());
-        process.envs(crate::environment::handed_down());
+        crate::environment::give_to(&mut process);
         Self { argv: argv.to_vec(), process, input: None, rules }
     }
 

@@ -43,7 +43,8 @@ pub async fn work_on(
     let nack = match end.code() {
         0 => None,
         _ if end.is_lost => {
-            let reason = tokio::time::timeout(DOUBT, job.lost()).await.unwrap_or(LossReason::OutOfTime);
+            let reason = tokio::time::timeout(DOUBT, job.lost()).await;
+            let reason = reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime);
             say!("coracle: delivery lost, killing the command: {reason} message={}", job.message().id);
             return if work.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) };
         }

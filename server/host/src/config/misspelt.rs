@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use super::SETTINGS;
 
 /// The variables that the command line reads, or sets for what it runs; with `_` at the end, all that begin so.
-const OF_COMMANDS: &str = "URL TIMEOUT TOKEN CACERT CERT KEY EDITOR BIN QUEUE RECEIPT DELIVERIES \
+const OF_COMMANDS: &str = "URL TIMEOUT TOKEN TOKEN_ USER PASSWORD_ CACERT CERT KEY EDITOR BIN QUEUE RECEIPT DELIVERIES \
                            KV_ LOCK_ SEMAPHORE_ ELECTION_ SERVICE_ MESSAGE_";
 
 /// What other programs call `listen`.

@@ -58,7 +58,10 @@ pub fn warnings(config: &Config) -> Vec<String> {
         "--tls-client-ca alone asks no client for a certificate: add --tls-client-auth required",
     );
     warn(
-        config.peer_allow_plain && config.peer_secret_file.is_none() && config.peer_tls_cert.is_none(),
+        config.peer_allow_plain
+            && config.peer_secret_file.is_none()
+            && config.default_peer_secret_file.is_none()
+            && config.peer_tls_cert.is_none(),
         "--peer-allow-plain does nothing without --peer-secret-file or --peer-tls-cert",
     );
     warn(

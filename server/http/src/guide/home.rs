@@ -2,8 +2,10 @@
 
 use std::fmt::Write as _;
 
+use coracle_app::access::Proof;
 use coracle_app::{member, openings};
 use coracle_raft::node::MemberStatus;
+use http::{HeaderValue, header};
 
 use super::html::escaped;
 use crate::ask::call::Call;
@@ -12,6 +14,7 @@ use crate::say::respond;
 
 const TITLE: &str = concat!("Coracle ", env!("CARGO_PKG_VERSION"));
 const WHAT: &str = "A coordination service: keys, locks, elections, queues, topics and services over HTTP.";
+const CLOSED: &str = "This cluster is closed: /docs/SECURITY says how to tell it who you are.";
 const LINKS: [(&str, &str); 6] = [
     ("/docs/START", "first steps and the guide"),
     ("/docs", "the reference of every endpoint"),
@@ -27,6 +30,22 @@ type Row = [String; 3];
 /// `GET /`
 pub async fn show(call: Call) -> Answer {
     call.query.done()?;
+    let proof = Proof::of(call.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
+    let is_known = || call.edge.recognise(&call.peer.visitor, &proof).is_some_and(|pass| !pass.is_stranger());
+    let (state, rows) = if !call.edge.turns_strangers_away() || is_known() {
+        cluster(&call)
+    } else {
+        (CLOSED.to_owned(), Vec::new())
+    };
+    let open: Vec<String> = openings::open(&call.edge).map(|door| door.to_string()).collect();
+    Ok(if super::is_browser(&call) {
+        super::served(&call, &super::framed("Coracle", &html(&state, &open, &rows)))
+    } else {
+        respond::plain(text(&state, &open, &rows))
+    })
+}
+
+fn cluster(call: &Call) -> (String, Vec<Row>) {
     let members = member::all(&call.edge);
     let leader = match members.iter().find(|it| it.leader) {
         Some(leader) => format!("The leader is {}.", printable(&leader.member.name)),
@@ -34,13 +53,7 @@ pub async fn show(call: Call) -> Answer {
     };
     let (name, revision) = (printable(&call.edge.config.name), call.edge.revision().0);
     let state = format!("This is node {name}, at revision {revision}. {leader}");
-    let rows: Vec<Row> = members.iter().map(row).collect();
-    let open: Vec<String> = openings::open(&call.edge).map(|door| door.to_string()).collect();
-    Ok(if super::is_browser(&call) {
-        super::served(&call, &super::framed("Coracle", &html(&state, &open, &rows)))
-    } else {
-        respond::plain(text(&state, &open, &rows))
-    })
+    (state, members.iter().map(row).collect())
 }
 
 fn row(it: &MemberStatus) -> Row {
@@ -63,7 +76,9 @@ fn text(state: &str, open: &[String], members: &[Row]) -> String {
     for door in open {
         let _ = writeln!(out, "\nOPEN: {door}");
     }
-    out.push_str("\nMembers:\n");
+    if !members.is_empty() {
+        out.push_str("\nMembers:\n");
+    }
     for [name, role, url] in members {
         let _ = writeln!(out, "  {name:16} {role:14} {url}");
     }
@@ -79,7 +94,7 @@ fn html(state: &str, open: &[String], members: &[Row]) -> String {
     for door in open {
         let _ = write!(out, "<p><strong>Open:</strong> {}</p>", escaped(door));
     }
-    out.push_str("<h2>Members</h2><table>");
+    out.push_str(if members.is_empty() { "<table>" } else { "<h2>Members</h2><table>" });
     // A member's URL is no link: whoever joins may call anything its URL.
     for [name, role, url] in members {
         let _ = write!(out, "<tr><td>{}<td>{role}<td>{}", escaped(name), escaped(url));

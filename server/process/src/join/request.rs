@@ -2,13 +2,14 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_api::{Code, Problem, Retry};
 use coracle_raft::network::stream::Stream;
 use coracle_raft::network::tls::Connector;
-use http::{Method, Request, header};
+use http::{HeaderValue, Method, Request, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
@@ -112,7 +113,11 @@ impl Asker<'_> {
             .method(method)
             .uri(path)
             .header(header::HOST, host)
-            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::CONTENT_TYPE, "application/json");
+        let request = self
+            .token()?
+            .into_iter()
+            .fold(request, |it, token| it.header(header::AUTHORIZATION, token))
             .body(Full::new(body.clone()))
             .map_err(|error| No::Ever(error.to_string()))?;
         let stream = secure(connector, url, tcp).await?;
@@ -120,6 +125,21 @@ impl Asker<'_> {
         let patience = if method == Method::GET { LOOK } else { CHANGE };
         let (status, body) = timeout(patience, exchange(stream, request)).await.map_err(late)??;
         if (200..300).contains(&status) { Ok(body) } else { Err(refused(&Problem::parse(status, &body))) }
+    }
+
+    /// The header that says who asks. Its file is read each time, for whoever mends it meanwhile.
+    fn token(&self) -> Result<Option<HeaderValue>, No> {
+        let (given, usual) = (self.0.join_token_file.as_ref(), self.0.admin_token_file.as_ref());
+        let Some(file) = given.or(usual) else { return Ok(None) };
+        let Some(token) = crate::closing::token_in(file).map_err(No::Ever)? else {
+            let absent =
+                |file: &PathBuf| No::Ever(format!("--join-token-file is not there path={}", file.display()));
+            return given.map(absent).map_or(Ok(None), Err);
+        };
+        let header = HeaderValue::try_from(format!("Bearer {}", token.0));
+        let mut header = header.map_err(|error| No::Ever(error.to_string()))?;
+        header.set_sensitive(true);
+        Ok(Some(header))
     }
 
     /// To the first address that takes the connection.
@@ -193,6 +213,9 @@ fn refused(problem: &Problem) -> No {
     match problem.code {
         _ if problem.extra.contains_key("wrong_port") => No::Ever(problem.detail.clone()),
         Code::Unrecognised if !passes => No::Ever(format!("no node of Coracle answers there: {problem}")),
+        Code::Unauthenticated | Code::PermissionDenied => {
+            No::Ever(format!("{problem}: --join-token-file names the token of an administrator"))
+        }
         Code::AlreadyExists => No::Taken(problem.to_string()),
         _ if passes => No::Yet(problem.to_string()),
         _ => No::Ever(problem.to_string()),

@@ -1,0 +1,163 @@
+//! `role`: rules and limits under a name.
+
+use clap::Subcommand;
+use coracle_client::api::auth::{Limits, Role as Shown, RoleConfig};
+use coracle_client::api::{ByteSize, Code};
+use coracle_client::{Auth, Expect};
+
+use super::deleted;
+use crate::bytes_arg::readable;
+use crate::connection::Connection;
+use crate::exit::{Failure, NOT_FOUND};
+
+const EXAMPLES: &str = "Examples:
+  coracle role set team-a --allow 'write locks/team-a.*' --allow 'read,write kv/team-a/*'
+  coracle role set team-a --add 'read services/*' --rate 500 --bytes 64MiB
+  coracle role set team-a --rate none
+
+A rule is verbs (read, write, break, purge, configure, admin) and names; `admin */team-a.*` is a namespace, `admin *` an
+administrator. What is not named stays as it is.";
+
+#[derive(Debug, Subcommand)]
+pub enum Role {
+    /// Make a role, or change its rules and limits
+    #[command(after_help = EXAMPLES)]
+    Set(Box<Set>),
+    /// A role with its rules and limits
+    #[command(after_help = "Example:\n  coracle role show team-a")]
+    Show { name: String },
+    /// List roles
+    #[command(visible_alias = "list", after_help = "Example:\n  coracle role ls")]
+    Ls,
+    /// Remove a role, from all that have it
+    #[command(visible_alias = "delete", after_help = "Example:\n  coracle role rm team-a")]
+    Rm { name: String },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Set {
+    name: String,
+    /// A rule; all of them together take the place of those that it has
+    #[arg(long, value_name = "RULE")]
+    allow: Vec<String>,
+    /// One more rule
+    #[arg(long, value_name = "RULE")]
+    add: Vec<String>,
+    /// One rule less, as `coracle role show` spells it
+    #[arg(long, value_name = "RULE", conflicts_with_all = ["allow", "reset"])]
+    remove: Vec<String>,
+    /// Requests a second of each holder, at each node; or none
+    #[arg(long, value_name = "N", value_parser = count)]
+    rate: Option<Limit>,
+    /// Open streams of each holder, at each node; or none
+    #[arg(long, value_name = "N", value_parser = count)]
+    streams: Option<Limit>,
+    /// Waiting requests of each holder, at each node; or none
+    #[arg(long, value_name = "N", value_parser = count)]
+    waits: Option<Limit>,
+    /// Sessions of each holder; or none
+    #[arg(long, value_name = "N", value_parser = count)]
+    sessions: Option<Limit>,
+    /// Bytes under the names that it may write; or none
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    bytes: Option<Limit>,
+    /// Keep no rule and no limit that is not named
+    #[arg(long)]
+    reset: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Limit(Option<u64>);
+
+fn count(text: &str) -> Result<Limit, String> {
+    let most = (text != "none").then(|| text.parse()).transpose();
+    most.map(Limit).map_err(|_| "a whole number, or none".to_owned())
+}
+
+fn size(text: &str) -> Result<Limit, String> {
+    let most = (text != "none").then(|| text.parse::<ByteSize>()).transpose();
+    most.map(|most| Limit(most.map(|it| it.0))).map_err(|error| error.to_string())
+}
+
+pub async fn run(connection: &Connection, role: Role) -> Result<(), Failure> {
+    let auth = connection.client()?.auth();
+    match role {
+        Role::Set(set) if connection.curl && !set.reset => {
+            if !set.add.is_empty() || !set.remove.is_empty() {
+                return Err(Failure::Usage("one call sets all rules of a role: name them by --allow".into()));
+            }
+            say!("coracle: the line keeps no rule and no limit that is not named, as with --reset");
+            show(connection, &auth.set_role(&set.name, &set.on(Shown::default())?, Expect::Anything).await?)
+        }
+        Role::Set(set) => show(connection, &set.send(&auth).await?),
+        Role::Show { name } => show(connection, &auth.role(&name).await?),
+        Role::Ls => connection.output().list(&auth.roles().await?, &["ROLE", "LIMITS", "ALLOWS"], |role| {
+            let limits: Vec<_> = limits(&role.limits).map(|(name, most)| format!("{name}={most}")).collect();
+            vec![readable(role.name.as_bytes()), limits.join(" "), readable(role.allow.join("; ").as_bytes())]
+        }),
+        Role::Rm { name } => deleted(connection, &auth.delete_role(&name).await?),
+    }
+}
+
+impl Set {
+    /// Made of what the role is, again if somebody changes it meanwhile.
+    async fn send(&self, auth: &Auth) -> Result<Shown, Failure> {
+        if self.reset {
+            return Ok(auth.set_role(&self.name, &self.on(Shown::default())?, Expect::Anything).await?);
+        }
+        loop {
+            let (expect, before) = match auth.role(&self.name).await {
+                Ok(role) => (Expect::Revision(role.revision), role),
+                Err(error) if error.code() == Some(Code::RoleNotFound) => (Expect::Absent, Shown::default()),
+                Err(error) => return Err(error.into()),
+            };
+            match auth.set_role(&self.name, &self.on(before)?, expect).await {
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        Some(Code::RevisionMismatch | Code::AlreadyExists | Code::RoleNotFound)
+                    ) => {}
+                done => return Ok(done?),
+            }
+        }
+    }
+
+    fn on(&self, before: Shown) -> Result<RoleConfig, Failure> {
+        let mut allow = if self.allow.is_empty() { before.allow } else { self.allow.clone() };
+        if let Some(absent) = self.remove.iter().find(|rule| !allow.contains(rule)) {
+            return Err(Failure::Coded(
+                NOT_FOUND,
+                format!("the role has no such rule rule={absent:?} rules={allow:?}"),
+            ));
+        }
+        allow.retain(|rule| !self.remove.contains(rule));
+        for rule in &self.add {
+            if !allow.contains(rule) {
+                allow.push(rule.clone());
+            }
+        }
+        let either = |given: Option<Limit>, before| given.map_or(before, |it| it.0);
+        let limits = Limits {
+            rate: either(self.rate, before.limits.rate),
+            streams: either(self.streams, before.limits.streams),
+            waits: either(self.waits, before.limits.waits),
+            sessions: either(self.sessions, before.limits.sessions),
+            bytes: either(self.bytes, before.limits.bytes),
+        };
+        Ok(RoleConfig { allow, limits })
+    }
+}
+
+fn limits(limits: &Limits) -> impl Iterator<Item = (&'static str, String)> {
+    let Limits { rate, streams, waits, sessions, bytes } = *limits;
+    let counts = [("rate", rate), ("streams", streams), ("waits", waits), ("sessions", sessions)];
+    let counts = counts.into_iter().filter_map(|(name, most)| Some((name, most?.to_string())));
+    counts.chain(bytes.map(|most| ("bytes", ByteSize(most).to_string())))
+}
+
+fn show(connection: &Connection, role: &Shown) -> Result<(), Failure> {
+    let mut fields = vec![("role", readable(role.name.as_bytes()))];
+    fields.extend(role.allow.iter().map(|rule| ("allow", readable(rule.as_bytes()))));
+    fields.extend(limits(&role.limits).chain(role.bytes.map(|used| ("bytes used", used.to_string()))));
+    connection.output().item(role, &fields)
+}

@@ -1,0 +1,119 @@
+//! `user`: people and programs that have a password or a certificate.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use coracle_client::Expect;
+use coracle_client::api::auth::{Secret, User as Shown, UserConfig};
+
+use super::{deleted, names, own_password};
+use crate::bytes_arg::readable;
+use crate::connection::Connection;
+use crate::exit::Failure;
+use crate::password;
+use crate::proof::Proof;
+
+#[derive(Debug, Subcommand)]
+pub enum User {
+    /// Make a user; its password is asked for
+    #[command(after_help = "Examples:\n  coracle user add ann --role deployers\n  \
+                            coracle user add web.example.com --role readers --no-password      for a certificate")]
+    Add {
+        name: String,
+        /// A role; repeat it for more
+        #[arg(long = "role", value_name = "ROLE")]
+        roles: Vec<String>,
+        #[command(flatten)]
+        password: NewPassword,
+    },
+    /// Give a user these roles, in the place of those that it has
+    #[command(after_help = "Example:\n  coracle user set ann --role deployers --role readers")]
+    Set {
+        name: String,
+        /// A role; repeat it for more
+        #[arg(long = "role", value_name = "ROLE", required_unless_present = "no_roles")]
+        roles: Vec<String>,
+        /// Take all away
+        #[arg(long, conflicts_with = "roles")]
+        no_roles: bool,
+    },
+    /// Change a password, which ends the user's logins
+    #[command(after_help = "Examples:\n  coracle user password --user ann       one's own\n  \
+                            coracle user password bob              another's, as an administrator")]
+    Password {
+        /// Whose [default: that of --user]
+        name: Option<String>,
+        #[command(flatten)]
+        password: NewPassword,
+    },
+    /// A user with its roles
+    #[command(after_help = "Example:\n  coracle user show ann")]
+    Show { name: String },
+    /// List users
+    #[command(visible_alias = "list", after_help = "Example:\n  coracle user ls")]
+    Ls,
+    /// Remove a user, with its tokens
+    #[command(visible_alias = "delete", after_help = "Example:\n  coracle user rm ann")]
+    Rm { name: String },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct NewPassword {
+    /// File with the password to set; - is a line of standard input
+    #[arg(long, value_name = "FILE")]
+    new_password_file: Option<PathBuf>,
+    /// None: only certificates and tokens speak for the user
+    #[arg(long, conflicts_with = "new_password_file")]
+    no_password: bool,
+}
+
+impl NewPassword {
+    fn of(&self, user: &str, connection: &Connection) -> Result<Secret, Failure> {
+        match (self.no_password, connection.curl) {
+            (true, _) => Ok(Secret::default()),
+            (false, true) => Ok(Secret("shown".to_owned())),
+            (false, false) => password::new(user, self.new_password_file.as_deref()),
+        }
+    }
+}
+
+pub async fn run(connection: &Connection, user: User) -> Result<(), Failure> {
+    let auth = connection.client()?.auth();
+    let user = match user {
+        User::Add { name, roles, password } => {
+            let password = Some(password.of(&name, connection)?).filter(|it| !it.0.is_empty());
+            auth.set_user(&name, &UserConfig { roles: Some(roles), password }, Expect::Absent).await?
+        }
+        User::Set { name, roles, .. } => {
+            auth.set_user(&name, &UserConfig { roles: Some(roles), password: None }, Expect::Present).await?
+        }
+        User::Password { name, password } => {
+            let own = if let Proof::User { name, .. } = &connection.proof { Some(name) } else { None };
+            let name = name.as_ref().or(own);
+            let name =
+                name.ok_or_else(|| Failure::Usage("say whose: NAME, or --user NAME for your own".into()))?;
+            let new = password.of(name, connection)?;
+            if Some(name) == own && !password.no_password {
+                auth.change_password(name, &own_password(connection)?.1, &new).await?
+            } else {
+                auth.set_user(name, &UserConfig { roles: None, password: Some(new) }, Expect::Present).await?
+            }
+        }
+        User::Show { name } => auth.user(&name).await?,
+        User::Ls => {
+            let row = |user: &Shown| fields(user).map(|(_, value)| value).into();
+            return connection.output().list(&auth.users().await?, &["USER", "PASSWORD", "ROLES"], row);
+        }
+        User::Rm { name } => return deleted(connection, &auth.delete_user(&name).await?),
+    };
+    connection.output().item(&user, &fields(&user))
+}
+
+fn fields(user: &Shown) -> [(&'static str, String); 3] {
+    let password = if user.has_password { "yes" } else { "no" };
+    [
+        ("user", readable(user.name.as_bytes())),
+        ("password", password.to_owned()),
+        ("roles", names(&user.roles)),
+    ]
+}

@@ -1,0 +1,74 @@
+//! Passwords: from the terminal, where they are not shown, from a file, or from a line of standard input.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use coracle_client::api::auth::Secret;
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+
+use crate::exit::{Failure, INTERRUPTED};
+use crate::input::STANDARD;
+
+/// More than [`Secret::read`] takes.
+const LINE_BYTES: usize = 32 * 1024;
+
+/// The password in a file, or in the next line of standard input.
+pub fn read(file: &Path) -> Result<Secret, Failure> {
+    let password = match file == Path::new(STANDARD) {
+        true if io::stdin().is_terminal() => return ask("Password", "a file"),
+        true => line().and_then(|line| Secret::read(&line[..])),
+        false => File::open(file).and_then(Secret::read),
+    };
+    password.map_err(|why| Failure::Usage(format!("no password in the file: {why} path={}", file.display())))
+}
+
+/// A password that is to be set. One that is typed is typed twice.
+pub fn new(user: &str, file: Option<&Path>) -> Result<Secret, Failure> {
+    const INSTEAD: &str = "--new-password-file";
+    if let Some(file) = file {
+        return read(file);
+    }
+    let password = ask(&format!("New password of {user}"), INSTEAD)?;
+    if ask("Once more", INSTEAD)? == password {
+        Ok(password)
+    } else {
+        Err(Failure::Usage("the two passwords differ".into()))
+    }
+}
+
+pub fn line() -> io::Result<Vec<u8>> {
+    until(io::stdin(), b"\n")
+}
+
+/// Up to one of these bytes and with it. What follows is left for others.
+fn until(input: impl AsFd, ends: &[u8]) -> io::Result<Vec<u8>> {
+    let (mut line, mut byte) = (Vec::new(), [0]);
+    while line.len() < LINE_BYTES
+        && !line.last().is_some_and(|last| ends.contains(last))
+        && rustix::io::retry_on_intr(|| rustix::io::read(&input, &mut byte))? == 1
+    {
+        line.extend(byte);
+    }
+    Ok(line)
+}
+
+/// Ask at the terminal. Where there is none, `instead` is the way.
+pub fn ask(question: &str, instead: &str) -> Result<Secret, Failure> {
+    let absent = |_| Failure::Usage(format!("there is no terminal to ask for a password: give {instead}"));
+    let mut terminal = OpenOptions::new().read(true).write(true).open("/dev/tty").map_err(absent)?;
+    let before = tcgetattr(&terminal).map_err(io::Error::from)?;
+    // Ctrl-C ends the line and not the process, which would leave the terminal without its echo.
+    let (mut quiet, interrupt) = (before.clone(), before.special_codes[SpecialCodeIndex::VINTR]);
+    quiet.local_modes = (quiet.local_modes | LocalModes::ICANON) - LocalModes::ECHO - LocalModes::ISIG;
+    quiet.special_codes[SpecialCodeIndex::VEOL] = interrupt;
+    tcsetattr(&terminal, OptionalActions::Now, &quiet).map_err(io::Error::from)?;
+    let typed = write!(terminal, "{question}: ").and_then(|()| until(&terminal, &[b'\n', interrupt]));
+    tcsetattr(&terminal, OptionalActions::Now, &before).map_err(io::Error::from)?;
+    writeln!(terminal)?;
+    match typed? {
+        typed if typed.last() == Some(&interrupt) => Err(Failure::Exit(INTERRUPTED)),
+        typed => Secret::read(&typed[..]).map_err(|why| Failure::Usage(format!("no password: {why}"))),
+    }
+}

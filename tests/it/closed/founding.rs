@@ -1,0 +1,223 @@
+//! `--admin-token-file`, `--default-peer-secret-file`, `--join-token-file` and `token rescue`.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use coracle_client::draw_token;
+use coracle_tests::cluster::Cluster;
+use coracle_tests::node::Node;
+use coracle_tests::program;
+
+use crate::supervisor::scene::eventually;
+
+/// Founders that are not started yet, each with a file of its own for the token.
+fn founders(count: usize) -> Cluster {
+    let mut cluster = Cluster::prepare(count);
+    for node in &mut cluster.nodes {
+        node.add(&[format!("--admin-token-file={}", file(node).display())]);
+    }
+    cluster
+}
+
+fn file(node: &Node) -> PathBuf {
+    node.data().with_extension("token")
+}
+
+/// The status of a write with the token in a file, or without any.
+async fn write(node: &Node, file: Option<&Path>) -> u16 {
+    let token = file.map(|file| fs::read_to_string(file).expect("a token")).unwrap_or_default();
+    let call = node.http().put("/v1/kv/c", "1");
+    let call = if token.is_empty() {
+        call
+    } else {
+        call.header("authorization", &format!("Bearer {}", token.trim()))
+    };
+    call.send().await.map_or(0, |reply| if reply.status == 201 { 200 } else { reply.status })
+}
+
+async fn is_closed_by(node: &Node, file: &Path) {
+    assert_eq!((write(node, None).await, write(node, Some(file)).await), (401, 200), "{}", node.log());
+    eventually("its request is done", || !node.data().join("ADMIN").exists()).await;
+}
+
+async fn says(node: &Node, text: &str) {
+    eventually(&format!("{} says {text:?}", node.name), || node.log().contains(text)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_of_three_draws_and_nobody_gets_in_before() {
+    let mut cluster = founders(3);
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    says(&cluster.nodes[1], "that is up to the founder n1").await;
+    assert_eq!(write(&cluster.nodes[1], None).await, 503);
+    cluster.nodes[1].http().get("/readyz").expect(503).await;
+    // It goes on waiting, whatever it is started with.
+    cluster.nodes[1].kill9();
+    cluster.nodes[1].clear_arguments();
+    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    cluster.ready().await;
+    let token = file(&cluster.nodes[0]);
+    assert_eq!(token.metadata().unwrap().mode() & 0o777, 0o600);
+    for node in &cluster.nodes {
+        is_closed_by(node, &token).await;
+    }
+    says(&cluster.nodes[0], &format!("token is in {}", token.display())).await;
+    says(&cluster.nodes[2], "--admin-token-file of n1").await;
+    assert!(cluster.nodes[1..].iter().all(|node| !file(node).exists()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_that_is_given_is_taken_and_one_drawn_in_vain_is_removed() {
+    let mut cluster = founders(3);
+    let token = draw_token().0;
+    for node in &mut cluster.nodes[1..] {
+        fs::write(file(node), format!("{token}\r\n")).unwrap();
+        node.start();
+    }
+    cluster.ready().await;
+    cluster.nodes[0].restart().await;
+    is_closed_by(&cluster.nodes[0], &file(&cluster.nodes[1])).await;
+    says(&cluster.nodes[0], "closed by another founder").await;
+    assert_eq!(cluster.nodes.iter().map(|node| file(node).exists()).collect::<Vec<_>>(), [false, true, true]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_is_there_stays_open() {
+    let mut cluster = founders(3);
+    for node in &mut cluster.nodes[1..] {
+        node.remove(&format!("--admin-token-file={}", file(node).display()));
+        node.start();
+    }
+    cluster.ready().await;
+    assert_eq!(write(&cluster.nodes[1], None).await, 200);
+    cluster.nodes[0].restart().await;
+    says(&cluster.nodes[0], "stays open").await;
+    for node in &mut cluster.nodes {
+        let secret = node.data().with_extension("secret");
+        node.terminate().await;
+        node.remove(&format!("--admin-token-file={}", file(node).display()));
+        node.add(&[format!("--admin-token-file={}", file(node).display())]);
+        node.add(&[format!("--default-peer-secret-file={}", secret.display())]);
+        node.restart().await;
+        node.http().get("/v1/kv/c").expect(200).await;
+        assert!(!file(node).exists() && !secret.exists() && !node.data().join("ADMIN").exists());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_founding_bears_kill_9_after_each_of_its_files() {
+    for (step, pause) in [
+        ("peer.secret", 0),
+        ("ADMIN", 0),
+        ("admin.token", 0),
+        ("IDENTITY", 0),
+        ("IDENTITY", 20),
+        ("IDENTITY", 100),
+    ] {
+        let mut cluster = Cluster::prepare(1);
+        let node = &mut cluster.nodes[0];
+        let [token, secret, step] = ["admin.token", "peer.secret", step].map(|name| node.data().join(name));
+        node.add(&[format!("--admin-token-file={}", token.display())]);
+        node.add(&[format!("--default-peer-secret-file={}", secret.display())]);
+        node.start();
+        // On a busy machine a step may be over unseen.
+        while !step.exists() && !node.data().join("IDENTITY").exists() && node.runs() {
+            std::thread::yield_now();
+        }
+        std::thread::sleep(Duration::from_millis(pause));
+        node.kill9();
+        let before = fs::read(&token).ok();
+        node.restart().await;
+        is_closed_by(node, &token).await;
+        assert!(before.is_none_or(|before| before == fs::read(&token).unwrap()) && secret.exists());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_cannot_close_a_cluster_founds_none() {
+    let mut cluster = Cluster::prepare(2);
+    let folder = cluster.folder().to_owned();
+    fs::write(folder.join("weak"), "cor_123").unwrap();
+    let node = &mut cluster.nodes[0];
+    for (flag, path, why) in [
+        ("--admin-token-file", "weak", "token draw"),
+        ("--admin-token-file", "no/folder", "cannot write"),
+        ("--admin-token-file", "n1/other", "is called admin.token"),
+        ("--default-peer-secret-file", "absent", "the founders need one secret"),
+    ] {
+        let flag = format!("{flag}={}", folder.join(path).display());
+        node.add(&[&flag]);
+        let said = node.refuses_to_start().await;
+        assert!(said.contains(why) && !node.data().join("IDENTITY").exists(), "{said}");
+        node.remove(&flag);
+    }
+    // Nothing of those attempts counts.
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.ready().await;
+    assert_eq!(write(&cluster.nodes[0], None).await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newcomer_needs_the_token() {
+    let mut cluster = founders(1);
+    cluster.nodes[0].restart().await;
+    let token = file(&cluster.nodes[0]);
+    let mut newcomer = Node::new("n2", cluster.folder()).with(&["--join", &cluster.nodes[0].url()]);
+    let said = newcomer.refuses_to_start().await;
+    assert!(said.contains("--join-token-file"), "{said}");
+    newcomer.add(&[format!("--join-token-file={}", token.display())]);
+    newcomer.restart().await;
+    is_closed_by(&newcomer, &token).await;
+    newcomer.terminate().await;
+    fs::remove_file(token).unwrap();
+    newcomer.restart().await;
+}
+
+fn rescue(data: &Path, file: &Path, patience: &str) -> Output {
+    let mut command = Command::new(program::path());
+    command
+        .args(["token", "rescue", "--timeout", patience, "--data"])
+        .args([data, file])
+        .output()
+        .expect("it runs")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_token_is_replaced_from_the_disk() {
+    let mut cluster = founders(1);
+    let [second, third, audit] = ["second", "third", "audit"].map(|name| cluster.folder().join(name));
+    assert!(!rescue(cluster.folder(), &second, "0s").status.success() && !second.exists());
+    let node = &mut cluster.nodes[0];
+    node.add(&[format!("--audit-log={}", audit.display())]);
+    node.restart().await;
+    is_closed_by(node, &file(node)).await;
+    assert!(!rescue(node.data(), &file(node), "0s").status.success());
+    assert!(rescue(node.data(), &second, "1m").status.success());
+    is_closed_by(node, &second).await;
+    assert_eq!(write(node, Some(&file(node))).await, 401);
+    let audited = || fs::read_to_string(&audit).unwrap_or_default();
+    eventually("it is written down", || {
+        audited().contains(r#""who":"node:n1","from":null,"what":"token rescue""#)
+    })
+    .await;
+
+    node.kill9();
+    // As root for the user of a service.
+    let is_given_away = std::os::unix::fs::chown(node.data().join("IDENTITY"), Some(4242), None).is_ok();
+    assert!(String::from_utf8_lossy(&rescue(node.data(), &third, "0s").stderr).contains("not good yet"));
+    let request = node.data().join("ADMIN");
+    assert_eq!(request.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    if is_given_away {
+        assert_eq!(request.metadata().unwrap().uid(), 4242);
+        node.restart().await;
+        says(node, "ADMIN is passed over").await;
+        std::os::unix::fs::chown(&request, Some(0), None).unwrap();
+    } else {
+        node.restart().await;
+    }
+    eventually("it is done", || !request.exists()).await;
+    is_closed_by(node, &third).await;
+}
