@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 import yaml
-from engine import Container, Engine, run, soon
+from engine import PATIENCE, Container, Engine, run, soon
 
 DEPLOY = Path(__file__).resolve().parent.parent
 NAMESPACE = "shop"
@@ -35,6 +35,21 @@ def is_healthy(container):
     return container.execute(*words).returncode == 0
 
 
+def open_doors(container):
+    return re.findall(r'^coracle_open{door="(\w+)"} 1$', container.answer(7072, "/metrics")[1], re.MULTILINE)
+
+
+def assert_closed(containers):
+    for container in containers:
+        assert container.status_of(7070, "/v1/kv/color") == 401
+        assert open_doors(container) == [] and "OPEN" not in container.log.read_text()
+
+
+def token_in(file):
+    assert file.stat().st_mode & 0o007 == 0
+    return file.read_text().strip()
+
+
 def start_from_image(engine, name, variables, volumes, arguments=None):
     """A volume that is new begins as the directory in the image."""
     for path, volume in volumes.items():
@@ -49,7 +64,34 @@ def alone(engine):
     print("--- the image without any setting")
     node = start_from_image(engine, "alone", {}, {path: engine.folder / "alone" for path in engine.image["Volumes"]})
     soon("it is healthy", lambda: is_healthy(node))
-    assert node.status_of(7070, "/v1/cluster", "localhost:7070") == 200
+    assert node.status_of(7070, "/v1/cluster", "localhost:7070", token_in(engine.folder / "alone/admin.token")) == 200
+    assert_closed([node])
+    assert node.coracle("whoami", "-o", "raw") == "token:admin"
+    stop([node])
+
+
+def upgraded(engine):
+    print("--- the image on the data of an open cluster: open, and says so until it is closed")
+    volumes = {path: engine.folder / "older" for path in engine.image["Volumes"]}
+
+    def start(variables):
+        node = start_from_image(engine, "older", variables, volumes)
+        soon("it is healthy", lambda: is_healthy(node))
+        return node
+
+    def places_that_say_it(node):
+        return ["coracle init" in node.answer(7070, path)[1] for path in ("/", "/readyz?verbose")]
+
+    node = start({"CORACLE_ADMIN_TOKEN_FILE": "", "CORACLE_DEFAULT_PEER_SECRET_FILE": ""})
+    node.coracle("kv", "put", "color", "blue")
+    stop([node])
+    node = start({})
+    assert node.coracle("kv", "get", "color") == "blue" and node.status_of(7070, "/v1/kv/color") == 200
+    assert sorted(open_doors(node)) == ["clients", "peers"] and all(places_that_say_it(node))
+    soon("its log says it", lambda: "coracle init" in node.log.read_text())
+    node.coracle("init", "/var/lib/coracle/admin.token")
+    assert open_doors(node) == ["peers"] and not any(places_that_say_it(node))
+    assert node.coracle("kv", "get", "color") == "blue" and node.status_of(7070, "/v1/kv/color") == 401
     stop([node])
 
 
@@ -59,26 +101,37 @@ def compose(engine):
     run("docker-compose", "--file", file, "config", "--quiet")
     services = yaml.safe_load(file.read_text())["services"]
 
+    secret = services.pop("secret")
+
+    def run_service(name, service):
+        volumes = {path: engine.folder / volume for volume, path, *_ in (text.split(":") for text in service["volumes"])}
+        return start_from_image(engine, name, service.get("environment", {}), volumes, service.get("command"))
+
     def start(name):
-        service = services[name]
-        volumes = {path: engine.folder / volume for volume, path in (text.split(":") for text in service["volumes"])}
-        return start_from_image(engine, name, service["environment"], volumes, service.get("command"))
+        assert services[name]["depends_on"] == {"secret": {"condition": "service_completed_successfully"}}
+        return run_service(name, services[name])
 
     def is_published(name, node):
         _, outside, inside = services[name]["ports"][0].split(":")
-        return node.status_of(int(inside), "/v1/kv/color", f"localhost:{outside}") == 200
+        return node.status_of(int(inside), "/v1/kv/color", f"localhost:{outside}", token) == 200
 
     first, *others = services
+    run_service("secret", secret).ended()
     nodes = [start(first)]
     soon("the first one listens", lambda: nodes[0].status_of(7070, "/livez") == 200)
     assert not is_healthy(nodes[0])
     nodes += map(start, others)
     soon("all are healthy", lambda: all(map(is_healthy, nodes)))
     assert voters(nodes[0]) == sorted(services)
-    nodes[0].coracle("kv", "put", "color", "blue", "--url", f"http://{others[0]}:7070")
+    assert_closed(nodes)
+    token = token_in(engine.folder / first / "admin.token")
+    elsewhere = ("--url", f"http://{others[0]}:7070", "--token-file", "/var/lib/coracle/admin.token")
+    nodes[0].coracle("kv", "put", "color", "blue", *elsewhere)
     stop(nodes)
+    run_service("secret", secret).ended()
     nodes = [start(name) for name in services]
     soon("all have the key", lambda: all(map(is_published, services, nodes)))
+    assert_closed(nodes)
     stop(nodes)
 
 
@@ -95,6 +148,11 @@ class StatefulSet:
         self.ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
         service, headless = named["Service", "coracle"], named["Service", self.spec["serviceName"]]
         self.client_port = self.ports[service["ports"][0]["targetPort"]]
+
+        # As a Secret that is optional, and not there.
+        self.secret = engine.folder / "kubernetes-secret"
+        self.secret.mkdir()
+        assert self.pod["volumes"][0]["secret"]["optional"]
 
         labels = self.spec["template"]["metadata"]["labels"]
         budget = named["PodDisruptionBudget", "coracle"]
@@ -130,12 +188,20 @@ class StatefulSet:
             self.container["env"] = [entry for entry in self.container["env"] if entry["name"] != name.removesuffix("-")]
             self.container["env"] += [{"name": name, "value": value}] if is_set else []
 
+    def create_secret(self):
+        for name, words in {"admin.token": ("token", "draw"), "peer.secret": ("cert", "secret", "-")}.items():
+            (self.secret / name).write_text(run(self.engine.root / "usr/bin/coracle", *words))
+            os.chown(self.secret / name, 0, self.pod["securityContext"]["fsGroup"])
+            (self.secret / name).chmod(self.pod["volumes"][0]["secret"]["defaultMode"])
+        return token_in(self.secret / "admin.token")
+
     def claim(self, index):
         return self.engine.folder / f"claim{index}"
 
     def start(self, index):
         name, security = f"coracle-{index}", self.pod["securityContext"]
-        (mount,) = self.container["volumeMounts"]
+        mount, secrets = self.container["volumeMounts"]
+        assert secrets["name"] == self.pod["volumes"][0]["name"]
         assert mount["name"] == self.spec["volumeClaimTemplates"][0]["metadata"]["name"]
         if not self.claim(index).exists():
             (self.claim(index) / "lost+found").mkdir(parents=True)
@@ -146,7 +212,7 @@ class StatefulSet:
             names=[f"{name}.{self.spec['serviceName']}.{NAMESPACE}.svc"],
             variables=self.variables(name),
             arguments=self.container["args"],
-            volumes={mount["mountPath"]: self.claim(index)},
+            volumes={mount["mountPath"]: self.claim(index), secrets["mountPath"]: self.secret},
             user=(security["runAsUser"], security["runAsGroup"]),
         )
 
@@ -162,16 +228,20 @@ def kubernetes(engine):
     print("--- Kubernetes: founded, probed")
     manifest = StatefulSet(engine)
     names = [f"coracle-{index}" for index in range(manifest.spec["replicas"])]
+    early = manifest.start(0)
+    assert early.process.wait(PATIENCE) == 1 and "the founders need one secret" in early.log.read_text()
+    token = manifest.create_secret()
     pods = [manifest.start(0)]
     soon("the first pod has started", lambda: manifest.probe("startup", pods[0]) == 200)
     assert (manifest.probe("liveness", pods[0]), manifest.probe("readiness", pods[0])) == (200, 503)
     pods += map(manifest.start, range(1, len(names)))
     manifest.are_ready(pods)
     assert voters(pods[0]) == names
+    assert_closed(pods)
     assert pods[0].status_of(manifest.ports["metrics"], "/metrics") == 200
     pods[0].coracle("kv", "put", "color", "blue")
     for rest in ("", f".{NAMESPACE}", f".{NAMESPACE}.svc", f".{NAMESPACE}.svc.cluster.local"):
-        assert pods[1].status_of(manifest.client_port, "/v1/kv/color", f"coracle{rest}:7070") == 200, rest
+        assert pods[1].status_of(manifest.client_port, "/v1/kv/color", f"coracle{rest}:7070", token) == 200, rest
 
     print("--- Kubernetes: changed as the manual says, pod by pod, each at a new address")
     manual = (DEPLOY.parent / "docs/INSTALLING.md").read_text()
@@ -180,7 +250,7 @@ def kubernetes(engine):
         engine.call(pods[index - 1].address, "coracle")
         pods[index].terminate()
         soon("it says that it goes", lambda: manifest.probe("readiness", pods[index]) == 503)
-        assert pods[index].status_of(manifest.client_port, "/v1/kv/color") == 200
+        assert pods[index].status_of(manifest.client_port, "/v1/kv/color", token=token) == 200
         pods[index].ended()
         pods[index] = manifest.start(index)
         manifest.are_ready(pods)
@@ -194,6 +264,7 @@ def kubernetes(engine):
     manifest.are_ready(pods)
     soon("it votes", lambda: voters(pods[0]) == names)
     assert pods[0].coracle("kv", "get", "color", "-o", "raw") == "blue"
+    assert_closed(pods[1:])
     stop(pods)
 
 
@@ -202,6 +273,7 @@ def main():
     engine = Engine(Path(sys.argv[1]), Path(sys.argv[2]).resolve())
     try:
         alone(engine)
+        upgraded(engine)
         compose(engine)
         kubernetes(engine)
     except Exception:

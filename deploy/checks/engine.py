@@ -73,6 +73,7 @@ class Container:
         self.root.mkdir()
         run("mount", "--bind", "-o", "ro", engine.root, self.root)
         for path, volume in volumes.items():
+            Path(f"{engine.root}{path}").mkdir(exist_ok=True)
             run("mount", "--bind", volume, f"{self.root}{path}")
         line = self.line(engine.image["Entrypoint"] + (arguments or engine.image["Cmd"]))
         with self.log.open("w") as log:
@@ -93,14 +94,19 @@ class Container:
         assert done.returncode == 0, done
         return done.stdout.strip()
 
-    def status_of(self, port, path, host=None):
+    def status_of(self, port, path, host=None, token=None):
         """Asked from outside; `None` without an answer."""
+        return self.answer(port, path, host, token)[0]
+
+    def answer(self, port, path, host=None, token=None):
+        headers = ({"Host": host} if host else {}) | ({"Authorization": f"Bearer {token}"} if token else {})
         connection = http.client.HTTPConnection(self.address, port, timeout=10)
         try:
-            connection.request("GET", path, headers={"Host": host} if host else {})
-            return connection.getresponse().status
+            connection.request("GET", path, headers=headers)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
         except (OSError, http.client.HTTPException):
-            return None
+            return None, ""
         finally:
             connection.close()
 

@@ -18,9 +18,11 @@ COPY --from=build /image /
 # A new volume takes the owner of this directory.
 COPY --from=build --chown=65532:65532 /empty /var/lib/coracle
 USER 65532:65532
-# Below the volume, so that a second directory fits beside it for a restore.
+# Below the volume, so that a second directory fits beside it for a restore. The two files close a new cluster only.
 ENV PATH=/usr/bin \
     CORACLE_DATA=/var/lib/coracle/data \
+    CORACLE_ADMIN_TOKEN_FILE=/var/lib/coracle/admin.token \
+    CORACLE_DEFAULT_PEER_SECRET_FILE=/var/lib/coracle/peer.secret \
     CORACLE_LISTEN=0.0.0.0:7070 \
     CORACLE_PEER_LISTEN=0.0.0.0:7071 \
     CORACLE_METRICS_LISTEN=0.0.0.0:7072

@@ -1,40 +1,54 @@
 # Three nodes on one machine, at localhost:7070, 7170 and 7270:
 #
 #   docker compose -f deploy/container/compose.yaml -p coracle up --build --wait
+#   docker compose -p coracle cp n1:/var/lib/coracle/admin.token .
 
-x-node: &node
+x-image: &image
   build:
     context: ../..
     dockerfile: deploy/container/Dockerfile
-  # A member that was removed ends with 0, but `on-failure` would not bring the others back after a reboot.
-  restart: unless-stopped
-  # More than the 10 s that a node gives its running requests.
-  stop_grace_period: 15s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
+x-node: &node
+  <<: *image
+  depends_on:
+    secret: {condition: service_completed_successfully}
+  # A member that was removed ends with 0, but `on-failure` would not bring the others back after a reboot.
+  restart: unless-stopped
+  # More than the 10 s that a node gives its running requests.
+  stop_grace_period: 15s
+
 x-cluster: &cluster
   CORACLE_INITIAL_CLUSTER: n1=n1:7071,n2=n2:7071,n3=n3:7071
+  CORACLE_PEER_SECRET_FILE: /etc/coracle/peer.secret
 
 services:
+  # Draws the secret of the peers, once.
+  secret:
+    <<: *image
+    command: [cert, secret, --keep, /var/lib/coracle/peer.secret]
+    healthcheck: {disable: true}
+    volumes: ["secret:/var/lib/coracle"]
   n1:
     <<: *node
     environment: {<<: *cluster, CORACLE_NAME: n1}
     ports: ["127.0.0.1:7070:7070"]
-    volumes: ["n1:/var/lib/coracle"]
+    volumes: ["n1:/var/lib/coracle", "secret:/etc/coracle:ro"]
   n2:
     <<: *node
     environment: {<<: *cluster, CORACLE_NAME: n2}
     ports: ["127.0.0.1:7170:7070"]
-    volumes: ["n2:/var/lib/coracle"]
+    volumes: ["n2:/var/lib/coracle", "secret:/etc/coracle:ro"]
   n3:
     <<: *node
     environment: {<<: *cluster, CORACLE_NAME: n3}
     ports: ["127.0.0.1:7270:7070"]
-    volumes: ["n3:/var/lib/coracle"]
+    volumes: ["n3:/var/lib/coracle", "secret:/etc/coracle:ro"]
 
 volumes:
+  secret:
   n1:
   n2:
   n3:

@@ -1,4 +1,5 @@
 # Three nodes, in any namespace. Clients use http://coracle:7070. docs/INSTALLING.md says what to do after the first start.
+# A new cluster needs the Secret `coracle` first, with the keys admin.token and peer.secret.
 apiVersion: v1
 kind: Service
 metadata:
@@ -93,6 +94,11 @@ spec:
               value: coracle-0=coracle-0.$(PEERS):7071,coracle-1=coracle-1.$(PEERS):7071,coracle-2=coracle-2.$(PEERS):7071
             - name: CORACLE_ALLOWED_HOST
               value: coracle,coracle.$(POD_NAMESPACE),*.$(POD_NAMESPACE).svc,*.$(POD_NAMESPACE).svc.cluster.local
+            # The first administrator's, which a pod also shows when it joins.
+            - name: CORACLE_ADMIN_TOKEN_FILE
+              value: /etc/coracle/admin.token
+            - name: CORACLE_DEFAULT_PEER_SECRET_FILE
+              value: /etc/coracle/peer.secret
             # A pod gets requests until every proxy has heard that it goes.
             - name: CORACLE_SHUTDOWN_DELAY
               value: 5s
@@ -133,6 +139,11 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/coracle}
+            - {name: secrets, mountPath: /etc/coracle, readOnly: true}
+      volumes:
+        # A cluster that was founded without it goes on; no new one is. The mode is 0440.
+        - name: secrets
+          secret: {secretName: coracle, optional: true, defaultMode: 288}
   volumeClaimTemplates:
     - metadata:
         name: data
