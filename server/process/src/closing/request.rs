@@ -57,7 +57,10 @@ pub fn write_private(path: &Path, line: &str, owner: Option<u32>) -> io::Result<
     let draft = path.with_added_extension("new");
     drop(fs::remove_file(&draft));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
-    std::os::unix::fs::fchown(&file, owner, None)?;
+    // The unit of systemd ends a node that makes this call at all.
+    if owner.is_some() {
+        std::os::unix::fs::fchown(&file, owner, None)?;
+    }
     writeln!(file, "{line}")?;
     file.sync_all()?;
     fs::rename(&draft, path)?;
