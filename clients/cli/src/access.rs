@@ -24,10 +24,8 @@ use crate::proof::Proof;
 const ADMIN: &str = "admin";
 
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Examples:\n  coracle init\n  coracle init /etc/coracle/admin.token -u https://10.0.0.1:7070\n\n\
-                        The token is written first, with mode 0600. If the file is there, its token is taken: so the command can be repeated."
-)]
+#[command(after_help = "Examples:\n  coracle init\n  coracle init /etc/coracle/admin.token\n\n\
+                        The token is written first, with mode 0600. If the file is there, its token is taken: so the command can be repeated.")]
 pub struct Init {
     /// Where the administrator's token goes
     #[arg(default_value = "admin.token")]

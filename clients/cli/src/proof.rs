@@ -63,7 +63,7 @@ fn text(name: &str) -> Result<Option<String>, Failure> {
 /// Whether a file cannot be read a second time, by us or by a command that we run.
 fn is_fleeting(file: &Path) -> bool {
     file == Path::new(STANDARD)
-        || file.starts_with("/dev/fd")
+        || ["/dev/fd", "/dev/stdin"].iter().any(|it| file.starts_with(it))
         || file.metadata().is_ok_and(|it| !it.is_file())
 }
 

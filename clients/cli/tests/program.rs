@@ -120,10 +120,19 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
     std::fs::write(&txn, r#"{"then":[{"op":"get","key":"a"}]}"#).unwrap();
     for (path, help) in &all {
         let is_many_calls =
-            ["kv edit", "kv export", "queue work", "bench", "cluster health", "cluster replace"];
+            ["kv edit", "kv export", "queue work", "bench", "cluster health", "cluster replace", "role set"];
         let is_by_name = ["cluster remove", "cluster promote", "cluster transfer"];
-        let is_local =
-            ["serve", "dev", "completion", "recover", "snapshot verify", "snapshot restore", "import-etcd"];
+        let is_local = [
+            "serve",
+            "dev",
+            "completion",
+            "recover",
+            "snapshot verify",
+            "snapshot restore",
+            "import-etcd",
+            "token draw",
+            "token rescue",
+        ];
         let has_none = is_local.contains(&&*path.join(" ")) || path.first().is_some_and(|it| it == "cert");
         let has_script = [&is_many_calls[..], &is_by_name].concat().contains(&&*path.join(" "));
         let before = tried;
@@ -140,6 +149,10 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
             "recover" => Some(format!("coracle recover --from '{0}' --data '{0}'", txn.display())),
             "snapshot restore" => Some(format!("coracle snapshot restore '{0}' --data '{0}'", txn.display())),
             "import-etcd" => Some(format!("coracle import-etcd '{}'", txn.display())),
+            "token draw" => Some("coracle token draw".to_owned()),
+            "token rescue" => Some(format!("coracle token rescue - --data '{}'", txn.display())),
+            "auth login" => Some("coracle auth login --user ann".to_owned()),
+            "auth logout" => Some("coracle auth logout".to_owned()),
             "bench" => Some("coracle bench".to_owned()),
             "kv edit" => Some("coracle kv edit a".to_owned()),
             _ => None,
@@ -150,7 +163,9 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
             let output = coracle(&arguments);
             let (out, err) =
                 (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-            let shown = code(&output) == Some(0) && out.starts_with("curl ") && out.contains(NOBODY);
+            // A body with a secret is piped in, from a variable.
+            let curl = out.split_once(r#":?}" | "#).map_or(&*out, |(_, curl)| curl);
+            let shown = code(&output) == Some(0) && curl.starts_with("curl ") && out.contains(NOBODY);
             let refused = code(&output) == Some(2) && err.contains("no curl command");
             if has_script {
                 assert!(out.contains(NOBODY) && out.lines().count() == 1, "{example:?}: {output:?}");

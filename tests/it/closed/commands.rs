@@ -36,6 +36,11 @@ async fn roles_users_and_tokens() {
             (role, "role a allow read kv/a/* allow read kv/b waits 3 bytes 1MiB…"),
             ("quiet admin role set a --remove 'read kv/a/*' --bytes none", ""),
             (role, "role a allow read kv/b waits 3\n"),
+            (
+                "command -v jq >out || exit 0; admin role set a --waits 4 --add 'read kv/x' --curl | sh >out; grep -q 'kv/b.*kv/x.*waits\":4' out; admin role set a --waits 3 --remove 'read kv/x' --curl | sh >out",
+                "",
+            ),
+            (role, "role a allow read kv/b waits 3\n"),
             ("fails admin role set a --remove 'read kv/c'", "3\n…no such rule…"),
             ("fails admin role set a --add 'raed kv/c'", "1\n…raed…"),
             (

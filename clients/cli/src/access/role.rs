@@ -1,14 +1,19 @@
 //! `role`: rules and limits under a name.
 
+use std::collections::BTreeMap;
+
 use clap::Subcommand;
 use coracle_client::api::auth::{Limits, Role as Shown, RoleConfig};
 use coracle_client::api::{ByteSize, Code};
+use coracle_client::curl::escape;
 use coracle_client::{Auth, Expect};
+use serde_json::json;
 
 use super::deleted;
 use crate::bytes_arg::readable;
 use crate::connection::Connection;
 use crate::exit::{Failure, NOT_FOUND};
+use crate::script;
 
 const EXAMPLES: &str = "Examples:
   coracle role set team-a --allow 'write locks/team-a.*' --allow 'read,write kv/team-a/*'
@@ -82,13 +87,7 @@ fn size(text: &str) -> Result<Limit, String> {
 pub async fn run(connection: &Connection, role: Role) -> Result<(), Failure> {
     let auth = connection.client()?.auth();
     match role {
-        Role::Set(set) if connection.curl && !set.reset => {
-            if !set.add.is_empty() || !set.remove.is_empty() {
-                return Err(Failure::Usage("one call sets all rules of a role: name them by --allow".into()));
-            }
-            say!("coracle: the line keeps no rule and no limit that is not named, as with --reset");
-            show(connection, &auth.set_role(&set.name, &set.on(Shown::default())?, Expect::Anything).await?)
-        }
+        Role::Set(set) if connection.curl && !set.reset => set.curl(connection),
         Role::Set(set) => show(connection, &set.send(&auth).await?),
         Role::Show { name } => show(connection, &auth.role(&name).await?),
         Role::Ls => connection.output().list(&auth.roles().await?, &["ROLE", "LIMITS", "ALLOWS"], |role| {
@@ -120,6 +119,27 @@ impl Set {
                 done => return Ok(done?),
             }
         }
+    }
+
+    fn curl(&self, connection: &Connection) -> Result<(), Failure> {
+        let Self { rate, streams, waits, sessions, bytes, .. } = *self;
+        let limits = [
+            ("rate", rate),
+            ("streams", streams),
+            ("waits", waits),
+            ("sessions", sessions),
+            ("bytes", bytes),
+        ];
+        let limits: BTreeMap<_, _> =
+            limits.into_iter().filter_map(|(name, most)| Some((name, most?.0))).collect();
+        let allow = Some(&self.allow).filter(|rules| !rules.is_empty());
+        let change = json!({"allow": allow, "add": self.add, "remove": self.remove, "limits": limits});
+        script::show(
+            connection,
+            script::ROLE,
+            &[("name", &escape(&self.name)), ("change", &change.to_string())],
+            &[],
+        )
     }
 
     fn on(&self, before: Shown) -> Result<RoleConfig, Failure> {

@@ -19,6 +19,7 @@ pub const HEALTH: &str = include_str!("health.sh");
 pub const MEMBER: &str =
     concat!(include_str!("find.sh"), r#"call -X "$method" "$url/v1/members/$id$action";"#);
 pub const REPLACE: &str = concat!(include_str!("find.sh"), include_str!("replace.sh"));
+pub const ROLE: &str = include_str!("role.sh");
 pub const WORK: &str = include_str!("work.sh");
 
 const HEADER: &str = r#"header() { grep -i "^$1:" "$tmp/head" | cut -d ' ' -f 2- | tr -d '\r'; };"#;
