@@ -16,7 +16,7 @@ mod vigil;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use coracle_api::Code;
-use coracle_host::audit::{Audit, Entry};
+use coracle_host::audit::{Audit, Entry, short};
 use coracle_raft::world;
 use coracle_store::Revision;
 use coracle_store::access::{Denial, Kind, Need};
@@ -92,6 +92,8 @@ impl App {
             Ending::Unknown => ("unknown", self.revision(), None),
         };
         let Deed { visitor, who, what, detail } = deed;
+        // Only what was done has passed the limits of names and rules.
+        let detail = &*if matches!(ending, Ending::Done(_)) { detail.into() } else { short(detail) };
         let time = coracle_api::Instant::from_unix_ms(world::wall().0);
         let entry = Entry { time, who, from: visitor.from, what, detail, outcome, revision: revision.0 };
         if let Some(kind) = refusal {

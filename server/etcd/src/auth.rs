@@ -33,15 +33,19 @@ pub async fn status(call: Call, _: Nothing) -> Answer<AuthStatusResponse> {
 }
 
 pub async fn enable(call: Call, _: Nothing) -> Answer<Bare> {
-    const NO_ROLE: &str = "root user does not have root role";
     if !call.app.is_closed() {
         let root = admin::find::<User>(&call.app, ROOT);
         let (root, _) = said_as(root, Code::UserNotFound, "root user does not exist")?;
         if !root.roles.iter().any(|role| &**role == ROOT) {
-            return Err(errors::etcd(FailedPrecondition, NO_ROLE));
+            return Err(errors::etcd(FailedPrecondition, "root user does not have root role"));
         }
         let closed = admin::change(&call.app, call.caller(), vec![Change::Close(true)]).await;
-        said_as(closed, Code::LastAdmin, NO_ROLE)?;
+        // Not in the words above: etcdctl answers those by granting the role, and asks again for ever.
+        said_as(
+            closed,
+            Code::LastAdmin,
+            "root needs the rule `admin *`, and a password or to ask this with its certificate",
+        )?;
     }
     Ok(bare(&call))
 }

@@ -73,9 +73,22 @@ pub async fn delete_key(call: &Call, key: Key) -> Answer<Option<Header>> {
 }
 
 async fn one(call: &Call, step: Step) -> Answer<ResponseOp> {
-    let (done, revision) =
-        kv::transact(&call.app, call.caller(), Transaction::of(step), false).await.said()?;
+    let transaction = Transaction::of(step);
+    if transaction.drains() {
+        allowed(call, &transaction).await?;
+    }
+    let (done, revision) = kv::transact(&call.app, call.caller(), transaction, false).await.said()?;
     done.steps.first().map(|(_, stepped)| response(call.header(revision), stepped)).ok_or_else(odd)
+}
+
+/// Refuse here what the log would, and count that against the caller's rate. A no is never of the past.
+async fn allowed(call: &Call, transaction: &Transaction) -> Answer<()> {
+    if call.pass.is_stranger() || call.pass.check_etcd(&call.app, transaction).is_ok() {
+        return Ok(());
+    }
+    call.pass.count_request(&call.app, || false).said()?;
+    Box::pin(call.pass.confirm(&call.app)).await.said()?;
+    call.pass.check_etcd(&call.app, transaction).said()
 }
 
 fn odd() -> Status {
@@ -86,7 +99,14 @@ pub async fn txn(call: Call, request: TxnRequest) -> Answer<TxnResponse> {
     let transaction = asked::transaction(&request)?;
     let has = |is: fn(&Step) -> bool| transaction.has(&is);
     let writes = has(|step| !matches!(step, Step::Range(_)));
-    call.pass.count_request(&call.app, || writes && !has(|step| !matches!(step, Step::Delete(..)))).said()?;
+    let only_frees = || {
+        let is_cheap = transaction.compares.iter().all(|it| matches!(it.keys, Keys::One(_)));
+        writes
+            && is_cheap
+            && transaction.then.iter().chain(&transaction.otherwise).all(|it| matches!(it, Step::Delete(..)))
+    };
+    call.pass.count_request(&call.app, only_frees).said()?;
+    allowed(&call, &transaction).await?;
     if writes {
         writable(&request)?;
         let (done, revision) = kv::transact(&call.app, call.caller(), transaction, false).await.said()?;
@@ -98,11 +118,6 @@ pub async fn txn(call: Call, request: TxnRequest) -> Answer<TxnResponse> {
     // Comparisons alone are no serializable read: nobody has said so.
     let is_local = is_local && !(request.success.is_empty() && request.failure.is_empty());
     let judged = || call.pass.check_etcd(&call.app, &transaction).said();
-    // A no is never of the past.
-    if !call.pass.is_stranger() && judged().is_err() {
-        Box::pin(call.pass.confirm(&call.app)).await.said()?;
-        judged()?;
-    }
     let read = kv::read(&call.app, &call.caller(), &transaction, is_local).await;
     let (done, revision) = judged().and(read.said())?;
     Ok(transacted(call.header(revision), &done))

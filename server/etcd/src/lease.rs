@@ -12,6 +12,7 @@ use futures::{FutureExt, Stream, StreamExt, TryStreamExt, future, stream};
 use tonic::Code;
 
 use crate::call::{Answer, Call, Said};
+use crate::gate::exit::{Exit, Note};
 use crate::wire::lease::{
     GrantRequest, Granted, Lease, LeasesResponse, TimeToLiveRequest, TimeToLiveResponse,
 };
@@ -35,7 +36,15 @@ pub async fn grant(call: Call, request: GrantRequest) -> Answer<Granted> {
 }
 
 pub async fn revoke(call: Call, request: Lease) -> Answer<Bare> {
-    let revision = lease::revoke(&call.app, call.caller(), session(request.id)).await.said()?;
+    let id = session(request.id);
+    let is_foreign = call.app.is_anothers(&call.pass.principal, id);
+    let note = || Note::new(format!("the lease of another id={id}").into());
+    let exit = is_foreign.then(|| Exit { guest: call.guest.clone(), note: Some(note()) });
+    let revoked = lease::revoke(&call.app, call.caller(), id).await.said();
+    let revision = match exit {
+        Some(mut exit) => exit.leave(revoked, false),
+        None => revoked,
+    }?;
     Ok(Bare { header: call.header(revision) })
 }
 

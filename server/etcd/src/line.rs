@@ -6,7 +6,7 @@ use coracle_app::Fault;
 use coracle_app::access::Want;
 use coracle_app::etcd::lease::is_gone;
 use coracle_app::etcd::line::{self, Observer, Place, Turn};
-use coracle_store::access::{Use, Verb};
+use coracle_store::access::{Names, Use, Verb};
 use coracle_store::{Key, Record, Revision, Value};
 use futures::{Stream, stream};
 use tonic::Status;
@@ -77,6 +77,7 @@ async fn change(call: &Call, request: &ProclaimRequest, value: Option<Value>) ->
         request.leader.as_ref().ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
     let (created, lease) = (Revision(leader.rev.cast_unsigned()), kv::lease(leader.lease));
     let place = Place { key: key(&leader.key)?, created, lease };
+    call.demand(|| Verb::Write.on(Names::One(place.key.clone()))).await.said()?;
     let changed = line::change(&call.app, call.caller(), &place, value).await;
     let (was_there, revision) = changed.map_err(|fault| status(&fault))?;
     Ok((was_there, Bare { header: call.header(revision) }))

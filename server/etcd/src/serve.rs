@@ -78,7 +78,11 @@ impl Arrival {
             return Err(status);
         }
         let mut exit = Exit { guest: guest.clone(), note: method.access.is_audited().then(Note::default) };
-        let call = Call { guest, dialect, needs_leader, note: exit.note.clone(), place: Some(place) };
+        // Whoever sends a head and no body shall not keep those out who are known.
+        let is_anybody =
+            matches!(method.access, Access::Unasked | Access::Anybody) && guest.pass.is_stranger();
+        let place = Some(place).filter(|_| !(is_anybody && guest.app.is_closed()));
+        let call = Call { guest, dialect, needs_leader, note: exit.note.clone(), place };
         let served = run(method, call, &exit.guest, input).await;
         let is_nameless = exit.guest.pass.is_stranger() && method.access != Access::Unasked;
         match exit.leave(served, method.access.reads()).map_err(|status| named(status, is_nameless))? {
@@ -92,7 +96,9 @@ impl Arrival {
 }
 
 async fn run(method: &Method, call: Call, guest: &Guest, input: impl Input) -> Answer<Served> {
-    let count = |counted| if method.frees() { Ok(()) } else { guest.pass.count(&guest.app, counted).said() };
+    let count = |counted| {
+        guest.pass.count(&guest.app, if method.frees() { Counted::Renewals } else { counted }).said()
+    };
     match method.run {
         Run::Once(run) => {
             let answer = run(call, input.one().await?);

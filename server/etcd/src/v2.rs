@@ -103,9 +103,10 @@ impl Route {
         let (access, frees) = (self.access(rest, only_reads), || head.method == http::Method::DELETE);
         let overloaded = || Fault::new(coracle_api::Code::Overloaded, "this node has too many requests");
         // It is given back with the head of the answer: who waits has a place of another kind.
-        let _place = guest.app.admit(|| frees() || self != Self::Keys).ok_or_else(overloaded)?;
+        let place = guest.app.admit(|| frees() || self != Self::Keys).ok_or_else(overloaded)?;
         let proof = Proof::of(head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
         if let Err(fault) = guest.enter(access, &proof, frees).await {
+            drop(place);
             let _ = tokio::time::timeout(HEARING, read_body(&guest.app, body)).await;
             return Err(fault.into());
         }

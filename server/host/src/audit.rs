@@ -20,7 +20,6 @@ use serde::Serialize;
 pub const REFUSALS_A_SECOND: u32 = 100;
 /// Lines that wait for the disk.
 const WAITING: usize = 4_096;
-/// Of a text that a caller has chosen.
 const TEXT_CHARS: usize = 1_000;
 
 /// One line.
@@ -97,7 +96,7 @@ impl Audit {
             return;
         }
         drop(refusals);
-        self.note(&Entry { detail: &short(entry.detail), ..*entry });
+        self.note(entry);
     }
 
     /// Somebody has administered.
@@ -134,7 +133,9 @@ impl Audit {
     }
 }
 
-fn short(text: &str) -> String {
+/// The beginning of a text that a caller has chosen.
+#[must_use]
+pub fn short(text: &str) -> String {
     text.char_indices()
         .nth(TEXT_CHARS)
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))

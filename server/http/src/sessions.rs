@@ -13,7 +13,7 @@ use coracle_app::session::{self as app, Kept, Shown, TTL_DEFAULT};
 use coracle_app::{Done, draw_session};
 use coracle_store::access::{Names, Use, Verb};
 use coracle_store::command::{OnExpire, OpenSession, UpdateSession};
-use coracle_store::{Family, Millis, Revision, Selection, Session, SessionId, View, limits, session};
+use coracle_store::{Family, Millis, Revision, Selection, SessionId, View, limits, session};
 use http::{StatusCode, header};
 
 use crate::ask::call::{Call, check_name};
@@ -168,8 +168,7 @@ pub async fn hold(mut call: Call) -> Answer {
 pub async fn close(mut call: Call) -> Answer {
     let id = id(&call)?;
     let caller = call.changes().await?;
-    let is_foreign = |it: &Session| it.owner.is_known() && it.owner != call.pass.principal;
-    let is_foreign = call.edge.finds(|view| view.session(id).is_some_and(|it| is_foreign(&it)));
+    let is_foreign = call.edge.is_anothers(&call.pass.principal, id);
     let answer = app::close(&call.edge, caller, id).await.map(|Done { revision, replayed, outcome }| {
         let sight = call.pass.sight();
         let released = outcome.into_iter().filter(|it| sight.object(it)).map(body::released).collect();

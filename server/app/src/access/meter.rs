@@ -11,19 +11,23 @@ use super::{Pass, reached};
 use crate::{App, Fault};
 
 const SECOND: Duration = Duration::from_secs(1);
+/// So many streams of renewals has whoever may have fewer streams.
+const RENEWALS: u64 = 16;
 
 /// What stays for a while.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Counted {
     Stream,
     Wait,
+    /// A stream that only renews. They are counted apart, so that no watch is in their way.
+    Renewals,
 }
 
 #[derive(Default)]
 struct Meter {
     /// When the requests so far would have been made, at the rate that is allowed.
     paid_until: Option<Instant>,
-    open: [u64; 2],
+    open: [u64; 3],
 }
 
 #[derive(Default, Clone)]
@@ -48,7 +52,7 @@ impl Meters {
         }
         if all.meters.len() >= all.crowd {
             let now = Some(Instant::now());
-            all.meters.retain(|_, meter| meter.open != [0, 0] || meter.paid_until > now);
+            all.meters.retain(|_, meter| meter.open != [0; 3] || meter.paid_until > now);
             all.crowd = 2 * all.meters.len() + 64;
         }
         look(all.meters.entry(who.clone()).or_default())
@@ -95,8 +99,11 @@ impl Pass {
         let Some(known) = &self.known else { return Ok(()) };
         let mut granted = known.granted();
         let limits = granted.rights.limits;
-        let (word, most) =
-            if counted == Counted::Stream { ("streams", limits.streams) } else { ("waits", limits.waits) };
+        let (word, most) = match counted {
+            Counted::Stream => ("streams", limits.streams),
+            Counted::Wait => ("waits", limits.waits),
+            Counted::Renewals => ("streams", limits.streams.map(|most| most.max(RENEWALS))),
+        };
         let Some(most) = most.filter(|_| granted.place.as_ref().is_none_or(|place| place.2 != counted))
         else {
             return Ok(());

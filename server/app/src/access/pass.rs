@@ -243,6 +243,13 @@ fn ended(store: &Store, id: SessionId) -> Option<Session> {
 }
 
 impl App {
+    /// Whether a session has an owner, and it is not this one.
+    #[must_use]
+    pub fn is_anothers(&self, who: &Principal, session: SessionId) -> bool {
+        self.node
+            .read(|store| store.session(session).is_some_and(|it| it.owner.is_known() && it.owner != *who))
+    }
+
     /// Whether somebody may renew a session by something that hangs on it: if it and the owner may hold all of that.
     pub(crate) fn may_keep(&self, who: &Principal, session: SessionId) -> bool {
         self.node.read(|store| {

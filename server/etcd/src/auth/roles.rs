@@ -4,7 +4,7 @@ use coracle_api::Code;
 use coracle_app::access::admin::{self, Kept};
 use coracle_app::access::rules;
 use coracle_app::{Fault, etcd};
-use coracle_store::access::{Kind, Need, Role, Rule};
+use coracle_store::access::{Kind, Need, Role, Rule, Verb, Verbs};
 use coracle_store::command::Precondition;
 use coracle_store::{Family, Selection};
 
@@ -72,6 +72,24 @@ fn is_of_keys(rule: &Rule) -> bool {
     rule.names.first().family() == Family::KV
 }
 
+/// Refuse to leave these verbs on keys where a rule for all families would go on allowing more.
+fn check_wider(role: &Role, key: &[u8], end: &[u8], left: Verbs) -> Result<(), Fault> {
+    let allows_more = |it: &Rule| {
+        [Verb::Read, Verb::Write]
+            .into_iter()
+            .any(|verb| (it.verbs.has(verb) || it.verbs.has(Verb::Admin)) && !left.has(verb))
+    };
+    let wider = role
+        .rules
+        .iter()
+        .find(|it| !role.is_admin() && !is_of_keys(it) && is_for(it, key, end) && allows_more(it));
+    wider.map_or(Ok(()), |wider| {
+        let detail =
+            format!("its rule is not for keys alone: use `coracle role set` rule={:?}", rules::text(wider));
+        Err(Fault::new(Code::InvalidArgument, detail))
+    })
+}
+
 /// It takes the place of one for the same keys.
 pub async fn grant(call: Call, request: GrantPermissionRequest) -> Answer<Bare> {
     let GrantPermissionRequest { name, perm } = request;
@@ -83,6 +101,7 @@ pub async fn grant(call: Call, request: GrantPermissionRequest) -> Answer<Bare> 
     }
     call.note(|| format!("name={name:?} rule={text:?}"));
     let grant = |mut role: Role| {
+        check_wider(&role, key, range_end, rule.verbs)?;
         let is_same = |it: &Rule| is_of_keys(it) && is_for(it, key, range_end);
         let place = role.rules.iter().position(is_same).unwrap_or(role.rules.len());
         role.rules.retain(|it| !is_same(it));
@@ -97,21 +116,10 @@ pub async fn revoke(call: Call, request: RevokePermissionRequest) -> Answer<Bare
     let RevokePermissionRequest { role, key, range_end } = request;
     call.note(|| format!("name={role:?} key={key:?} range_end={range_end:?}"));
     let revoke = |mut role: Role| {
+        check_wider(&role, &key, &range_end, Verbs::default())?;
         let before = role.rules.len();
         role.rules.retain(|it| !(is_of_keys(it) && is_for(it, &key, &range_end)));
-        if role.rules.len() < before {
-            return Ok(role);
-        }
-        Err(match role.rules.iter().find(|it| !role.is_admin() && is_for(it, &key, &range_end)) {
-            Some(wider) => Fault::new(
-                Code::InvalidArgument,
-                format!(
-                    "its rule is not for keys alone: use `coracle role set` rule={:?}",
-                    rules::text(wider)
-                ),
-            ),
-            None => Fault::new(Code::KeyNotFound, NOT_GRANTED),
-        })
+        if role.rules.len() < before { Ok(role) } else { Err(Fault::new(Code::KeyNotFound, NOT_GRANTED)) }
     };
     said_as(edit(&call, &role, revoke).await, Code::KeyNotFound, NOT_GRANTED)
 }

@@ -8,6 +8,7 @@ use coracle_app::cluster;
 use coracle_app::look::aside;
 use coracle_app::v2::{self, Found, Waiter};
 use coracle_recipes::v2::{Action, Verb};
+use coracle_store::access::{self, Need};
 use futures::{Stream, StreamExt, future, stream};
 use http::request::Parts;
 use http::{StatusCode, header};
@@ -33,6 +34,7 @@ pub async fn answer(guest: &Guest, head: &Parts, body: Intake) -> Result<Respons
     let (mut response, index) = match asked(&head.method, &head.uri.path()[KEYS.len()..], &form)? {
         Asked::Change(operation, is_terse) => {
             let creates = matches!(operation.verb, Verb::Set(_) | Verb::Create(_) | Verb::Append(_));
+            guest.demand(|| Need { verb: access::Verb::Write, ..veil::reading(&operation.path) }).await?;
             let veil = Veil::of(guest, &operation.path);
             let event = v2::change(app, caller, operation).await.map_err(|no| veil.refusal(no, creates))?;
             let is_new = matches!(event.action, Action::Set | Action::Create) && event.previous.is_none();

@@ -66,8 +66,9 @@ impl Call {
         Ok(body)
     }
 
-    /// As [`forget`].
+    /// As [`forget`], and without a place among the requests that are worked on.
     pub async fn forget_body(&mut self) {
+        self.admitted = None;
         if let Some(body) = self.body.take().filter(|_| !self.headers.contains_key(header::EXPECT)) {
             drain(body).await;
         }

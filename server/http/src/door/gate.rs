@@ -64,6 +64,10 @@ async fn admit(call: &mut Call, way: &Way, pass: Result<Pass, Proof>) -> Answer<
             }
         },
     };
+    if way.access == Access::Password {
+        // Whoever sends a head and no body shall not keep those out who are known. Passwords have a line of their own.
+        call.admitted = None;
+    }
     call.pass.count_request(&call.edge, || way.frees())?;
     if !call.pass.is_stranger() {
         for want in wants(call, way)?.into_iter().flatten() {

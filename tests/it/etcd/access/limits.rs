@@ -63,3 +63,56 @@ async fn watches_waits_leases_and_bytes_are_counted() {
     let large = json!({"key": b64("a/large"), "value": b64(&"x".repeat(20_000))});
     assert!(refused(&team, "kv/put", large, 429).await.ends_with("database space exceeded"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_forbidden_frees_nothing_and_stays_out_of_the_log() {
+    let node = Node::closed().await;
+    let team = node.add("team", json!({"allow": ["read kv/a"], "limits": {"rate": 1}})).await;
+    let proposals = async || {
+        let metrics = node.admin.get("/metrics").expect(200).await.text();
+        metrics.lines().find(|line| line.starts_with("coracle_raft_proposals_total ")).unwrap().to_owned()
+    };
+    // The first call by this door makes revision 1 sure.
+    v3(&node.admin, "kv/deleterange", json!({"key": b64("a")})).await;
+    let (key, before) = (json!({"key": b64("b")}), proposals().await);
+    let deletes = json!({"success": [{"request_delete_range": key}]});
+    let calls = (0..10).flat_map(|_| {
+        [
+            team.post("/v3/kv/deleterange", key.to_string()),
+            team.post("/v3/kv/txn", deletes.to_string()),
+            team.delete("/v2/keys/b"),
+        ]
+    });
+    let replies = futures::future::try_join_all(calls.map(coracle_tests::http::Call::send)).await.unwrap();
+    assert!(
+        replies.iter().any(|it| it.status == 429) && replies.iter().all(|it| it.status > 400),
+        "{replies:?}"
+    );
+    assert_eq!(proposals().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn heads_without_bodies_take_no_places_from_others() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let node = Node::closed().await;
+    let team = node.add("team", json!({"allow": [], "limits": {"streams": 1}})).await;
+    let head = async |path: &str, more: &str| {
+        let mut tcp = tokio::net::TcpStream::connect(node.cluster.nodes[0].address()).await.unwrap();
+        let head = format!(
+            "POST {path} HTTP/1.1\r\nHost: localhost\r\n{more}Expect: 100-continue\r\nContent-Length: 9\r\n\r\n"
+        );
+        tcp.write_all(head.as_bytes()).await.unwrap();
+        tcp.read_u8().await.unwrap();
+        tcp
+    };
+    let mut open = Vec::new();
+    for path in ["/v1/auth/login", "/v3/auth/authenticate", "/v3/cluster/member/list"] {
+        open.push(head(path, "").await);
+    }
+    let metrics = node.admin.get("/metrics").expect(200).await.text();
+    assert!(metrics.contains("\ncoracle_requests_in_flight 1\n"), "{metrics}");
+    for _ in 0..16 {
+        open.push(head("/v3/lease/keepalive", &format!("Authorization: {}\r\n", super::token("team"))).await);
+    }
+    refused(&team, "lease/keepalive", json!({"ID": 1}), 429).await;
+}

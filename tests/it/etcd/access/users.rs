@@ -26,6 +26,8 @@ async fn an_edit_by_etcd_leaves_the_other_rules_of_a_role() {
     let revoke =
         |keys: &serde_json::Value| json!({"role": "r", "key": keys["key"], "range_end": keys["range_end"]});
     assert!(refused(&node.admin, "auth/role/revoke", revoke(&team), 400).await.contains("admin */team.*"));
+    let lower = json!({"name": "r", "perm": {"permType": "READ", "key": team["key"], "range_end": team["range_end"]}});
+    assert!(refused(&node.admin, "auth/role/grant", lower, 400).await.contains("admin */team.*"));
     v3(&node.admin, "auth/role/revoke", revoke(&under("app"))).await;
     let left = role().await;
     assert_eq!((&left["allow"], &left["limits"]["rate"]), (&json!(others), &json!(5)));
@@ -61,4 +63,24 @@ async fn a_password_is_good_at_all_doors_and_shows_nowhere() {
     node.audits(&["user:ann", "/v3/auth/authenticate", "done"]).await;
     node.audits(&["user:ann", "/v3/auth/authenticate", "unauthenticated"]).await;
     node.has_kept_its_secrets().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_root_that_cannot_get_in_is_named_as_the_cause() {
+    let node = Node::open().await;
+    let nobody = node.nobody();
+    v3(nobody, "auth/user/add", json!({"name": "root", "options": {"no_password": true}})).await;
+    v3(nobody, "auth/role/add", json!({"name": "root"})).await;
+    v3(nobody, "auth/user/grant", json!({"user": "root", "role": "root"})).await;
+    assert!(refused(nobody, "auth/enable", json!({}), 400).await.contains("a password"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_audit_log_has_the_lease_of_another_that_is_revoked_and_no_endless_name() {
+    let node = Node::closed().await;
+    v3(&node.add("team", json!({})).await, "lease/grant", json!({"ID": 7, "TTL": 600})).await;
+    refused(&node.admin, "auth/user/add", json!({"name": "x".repeat(100_000), "password": "p"}), 400).await;
+    v3(&node.admin, "lease/revoke", json!({"ID": 7})).await;
+    node.audits(&["token:admin", "the lease of another", "done"]).await;
+    assert!(node.cluster.nodes[0].log().lines().all(|line| line.len() < 10_000));
 }
