@@ -23,6 +23,12 @@ impl std::fmt::Debug for Secret {
 /// What every token begins with, for people and for programs that look for leaked ones.
 pub const TOKEN_PREFIX: &str = "cor_";
 
+/// Whether a token stands where a name or a path should: that is refused without repeating it.
+#[must_use]
+pub fn is_misplaced(text: &str) -> bool {
+    Secret(text.trim().to_owned()).is_token()
+}
+
 impl Secret {
     /// A token of these random bytes.
     #[must_use]

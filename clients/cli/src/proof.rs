@@ -122,6 +122,11 @@ impl Flags {
 
 impl Proof {
     fn of_file(file: &Path) -> Result<Self, Failure> {
+        if coracle_client::api::auth::is_misplaced(&file.to_string_lossy()) {
+            return Err(Failure::Usage(format!(
+                "a token stands where its file should: the token itself goes into {TOKEN}"
+            )));
+        }
         if !is_fleeting(file) {
             return Ok(Self::TokenFile(file.to_owned()));
         }

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use coracle_api::Instant;
+use coracle_api::auth::is_misplaced;
 use serde::Serialize;
 
 /// Refusals that are written in one second: strangers shall not fill the disk.
@@ -108,6 +109,7 @@ impl Audit {
             &serde_json::to_string(&Line { entry, left_out: (untold > 0).then_some(untold) })
                 .unwrap_or_default(),
         );
+        let line = without_tokens(&line);
         match self.file.get() {
             None => tracing::info!(target: "audit", "{line}"),
             Some(file) if file.jobs.try_send(Job::Write(line + "\n")).is_ok() => {}
@@ -139,6 +141,16 @@ pub fn short(text: &str) -> String {
     text.char_indices()
         .nth(TEXT_CHARS)
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// One may have been typed in the place of a name.
+fn without_tokens(line: &str) -> String {
+    let is_within = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_');
+    let masked = |piece: &str| {
+        let word = piece.trim_end_matches(|it| !is_within(it));
+        if is_misplaced(word) { piece.replacen(word, "cor_…", 1) } else { piece.to_owned() }
+    };
+    line.split_inclusive(|it| !is_within(it)).map(masked).collect()
 }
 
 /// JSON leaves some as they are that terminals and viewers obey.

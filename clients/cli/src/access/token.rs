@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use coracle_client::api::Span;
-use coracle_client::api::auth::{Token as Shown, TokenConfig};
+use coracle_client::api::auth::{Token as Shown, TokenConfig, is_misplaced};
 use coracle_client::draw_token;
 
 use super::token_file::TokenFile;
@@ -74,6 +74,9 @@ pub struct New {
 
 pub async fn run(connection: &Connection, token: Token) -> Result<(), Failure> {
     match token {
+        Token::Show { name } | Token::Revoke { name } if is_misplaced(&name) => Err(Failure::Usage(
+            "this is a token, not its name: `coracle whoami` with that token and `coracle token ls` tell the name".to_owned(),
+        )),
         Token::New(new) => make(connection, new).await,
         Token::Show { name } => {
             let token = connection.client()?.auth().token(&name).await?;
@@ -124,12 +127,17 @@ async fn rescue(data: &Path, file: &Path, patience: Duration) -> Result<(), Fail
     let end = Instant::now() + patience;
     while coracle_server::is_asked(data) {
         if Instant::now() >= end {
-            say!("coracle: the token is not good yet: it will be once this node runs and has a leader");
+            say!(
+                "coracle: the token is not good yet: it will be once this node runs and has a leader; its log says what it waits for. That ends whatever token is called admin by then, and closes the cluster: before you try another node, remove {}",
+                data.join("ADMIN").display()
+            );
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    say!("coracle: the token is good, and the one that was called admin has ended");
+    say!(
+        "coracle: the token is good, and the one that was called admin has ended: replace it where it is kept, as in admin.token"
+    );
     Ok(())
 }
 

@@ -78,6 +78,11 @@ impl Acceptor {
         let (credentials, speaks_tls) = (self.keyring.now(), matches!(first, [0x16, 3, 1..=4]));
         let (tcp, reason, advice) = match &credentials.servers[..] {
             _ if first.iter().all(u8::is_ascii_uppercase) => (tcp, "it speaks plain HTTP".to_owned(), advice),
+            [] if speaks_tls && self.is_for_peers => (
+                tcp,
+                "it has a peer secret or certificates, and this node has neither: it speaks TLS".to_owned(),
+                advice,
+            ),
             [] if speaks_tls => (tcp, "it speaks TLS, and this port does not".to_owned(), advice),
             _ if credentials.allows_plain && !speaks_tls => return Ok(Stream::Plain(tcp)),
             servers => match shake(servers, tcp).await? {

@@ -1,6 +1,6 @@
 //! ② Roles, users and tokens: read, made, changed, removed; closing a cluster; logging in and out.
 
-use coracle_api::auth::Secret;
+use coracle_api::auth::{Secret, is_misplaced};
 use coracle_api::name::fold;
 use coracle_api::{Code, Span};
 use coracle_raft::world;
@@ -91,6 +91,12 @@ fn at_most(limit: &str, actual: usize, max: usize) -> Result<(), Fault> {
 /// # Errors
 /// It is none.
 pub fn name(given: &str) -> Result<Box<str>, Fault> {
+    if is_misplaced(given) {
+        return Err(Fault::new(
+            Code::InvalidArgument,
+            "a token stands where a name should: GET /v1/auth/me with it tells its name",
+        ));
+    }
     let name = fold(given);
     if (1..=NAME_BYTES).contains(&name.len())
         && !name.contains(char::is_control)

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use coracle_api::auth::Secret;
+use coracle_api::auth::{Secret, is_misplaced};
 use coracle_app::access::admin;
 use coracle_host::Config;
 
@@ -23,6 +23,9 @@ fn founds(home: &Home, config: &Config) -> bool {
 
 /// The token in a file, if there is such a file.
 pub fn token_in(file: &Path) -> Result<Option<Secret>, String> {
+    if is_misplaced(&file.to_string_lossy()) {
+        return Err("a token stands where the name of its file should".to_owned());
+    }
     match File::open(file).and_then(Secret::read_token) {
         Ok(token) if token.is_token() => Ok(Some(token)),
         Ok(_) => Err("it does not have the form of those that `coracle token draw` makes".to_owned()),

@@ -60,6 +60,10 @@ async fn has_refusals_and_what_administers_and_no_secret() {
     std::fs::rename(&path, folder.path().join("audit.1")).unwrap();
     admin.may("DELETE /v1/auth/users/ann", "").await;
     assert_eq!(lines(&path, 1).await[0]["what"], "DELETE /v1/auth/users/ann");
+    let problem =
+        admin.gets("invalid_argument", &format!("DELETE /v1/auth/tokens/{}", super::ADMIN), "").await;
+    assert!(!problem.to_string().contains("cor_0"), "{problem}");
+    assert_eq!(lines(&path, 2).await[1]["what"], "DELETE /v1/auth/tokens/cor_…");
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
 }
 
