@@ -15,7 +15,7 @@ use coracle_app::access::{Deed, Ending, Visitor, admin};
 use coracle_app::{App, openings};
 use coracle_host::reminder::Reminder;
 use coracle_raft::node::Node;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 pub use self::founding::{leave_request, settle_peer_secret, token_in};
@@ -28,27 +28,13 @@ const ATTEMPT: Duration = Duration::from_millis(100);
 /// How long a node that starts waits for its log to say whether the cluster is closed.
 const CATCHING_UP: Duration = Duration::from_secs(10);
 
-/// Does what is requested, and says at the start what is open, until it is dropped.
-pub struct Closing([JoinHandle<()>; 2]);
-
-impl Closing {
-    /// Before anybody is let in.
-    pub fn start(app: &App, node: &Node) -> Self {
-        let is_founding = Request::read(&app.config.data).is_ok_and(|it| it.is_some_and(|it| it.is_founding));
-        app.gate.is_closing.store(is_founding, Ordering::Relaxed);
-        let said: Vec<_> = openings::open(app).filter(|door| !door.rests_on_the_log).collect();
-        said.iter().for_each(say);
-        Self([
-            tokio::spawn(follow(app.clone(), node.clone())),
-            tokio::spawn(say_what_is_open(app.clone(), node.clone())),
-        ])
-    }
-}
-
-impl Drop for Closing {
-    fn drop(&mut self) {
-        self.0.iter().for_each(JoinHandle::abort);
-    }
+/// Do what is requested, and say at the start what is open. Before anybody is let in.
+pub fn start(app: &App, node: &Node, tasks: &mut JoinSet<()>) {
+    let is_founding = Request::read(&app.config.data).is_ok_and(|it| it.is_some_and(|it| it.is_founding));
+    app.gate.is_closing.store(is_founding, Ordering::Relaxed);
+    openings::open(app).filter(|door| !door.rests_on_the_log).for_each(|door| say(&door));
+    tasks.spawn(follow(app.clone(), node.clone()));
+    tasks.spawn(say_what_is_open(app.clone(), node.clone()));
 }
 
 fn say(door: &openings::Door) {

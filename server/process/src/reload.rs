@@ -14,7 +14,7 @@ use coracle_raft::network::Seldom;
 use coracle_raft::network::tls::{Keyring, TlsError};
 use rustls_pki_types::UnixTime;
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 use crate::certificates::{Dates, Port};
 
@@ -129,26 +129,21 @@ impl Source {
 }
 
 /// Looks after the files of the ports until it is dropped.
-pub struct Reload(Vec<(Arc<Notify>, JoinHandle<()>)>);
+pub struct Reload(Vec<Arc<Notify>>);
 
 impl Reload {
-    pub fn start(edge: &Edge, sources: [Source; 2]) -> Self {
+    pub fn start(edge: &Edge, sources: [Source; 2], tasks: &mut JoinSet<()>) -> Self {
         let keep = |source: Source| {
             source.show(edge);
             let asked = Arc::new(Notify::new());
-            (asked.clone(), tokio::spawn(source.keep(edge.clone(), asked)))
+            tasks.spawn(source.keep(edge.clone(), asked.clone()));
+            asked
         };
         Self(sources.into_iter().filter(|source| !source.files.is_empty()).map(keep).collect())
     }
 
     /// Read all files, changed or not.
     pub fn now(&self) {
-        self.0.iter().for_each(|(asked, _)| asked.notify_one());
-    }
-}
-
-impl Drop for Reload {
-    fn drop(&mut self) {
-        self.0.iter().for_each(|(_, task)| task.abort());
+        self.0.iter().for_each(|asked| asked.notify_one());
     }
 }

@@ -18,10 +18,11 @@ use coracle_raft::types::Member;
 use coracle_recipes::Recipes;
 use coracle_store::Millis;
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::certificates::Port;
-use crate::closing::{self, Closing};
+use crate::closing;
 use crate::export::{Collector, Export};
 use crate::home::Home;
 use crate::reload::{Reload, Source};
@@ -122,7 +123,8 @@ pub struct Server {
     listening: Listening,
     export: Option<Export>,
     reload: Reload,
-    _closing: Closing,
+    /// They keep the data directory locked for as long as they live.
+    tasks: JoinSet<()>,
     /// Open until the node is closed.
     _probes: Option<Probes>,
 }
@@ -180,8 +182,9 @@ impl Server {
         if let Some(file) = audit {
             edge.gate.audit.write_to(file);
         }
-        let reload = Reload::start(&edge, [clients, peers]);
-        let closing = Closing::start(&edge.app, &node);
+        let mut tasks = JoinSet::new();
+        let reload = Reload::start(&edge, [clients, peers], &mut tasks);
+        closing::start(&edge.app, &node, &mut tasks);
         tokio::spawn(edge.app.clone().find_itself());
         crate::backup::start(&edge.app);
         let listening = coracle_http::listen(listeners, acceptor, edge.clone());
@@ -189,7 +192,7 @@ impl Server {
             probes.show(edge.clone());
         }
         let export = collector.map(|collector| collector.export(&edge));
-        Ok(Self { node, edge, address, listening, export, reload, _closing: closing, _probes: probes })
+        Ok(Self { node, edge, address, listening, export, reload, tasks, _probes: probes })
     }
 
     /// What SIGHUP does: files that others replace are read or opened anew.
@@ -215,7 +218,7 @@ impl Server {
         self.stop_or_hurry(std::future::pending()).await;
     }
 
-    async fn stop_or_hurry(self, hurry: impl Future<Output = ()>) {
+    async fn stop_or_hurry(mut self, hurry: impl Future<Output = ()>) {
         let delay = self.edge.config.shutdown_delay.as_duration();
         let grace = self.edge.config.shutdown_grace.as_duration();
         let end = Instant::now() + delay + grace - (grace / 10).min(PROCESS);
@@ -239,6 +242,7 @@ impl Server {
                 end.min(Instant::now() + NODE)
             }
         };
+        self.tasks.shutdown().await;
         let app = self.edge.app.clone();
         let _ = timeout_at(end, tokio::task::spawn_blocking(move || app.gate.audit.flush())).await;
         let (closed, ()) =

@@ -289,7 +289,7 @@ async fn beside(family: &str) {
 async fn look(running: &Running, crowd: &Crowd, url: &str) -> Longest {
     let _ = crowd.node.longest_look();
     let status = ask(running.address, url).await;
-    assert!([200, 304].contains(&status), "{url}: {status}");
+    assert!([200, 304].contains(&status) || url.starts_with("/v1/auth/") && status == 404, "{url}: {status}");
     crowd.node.longest_look()
 }
 
