@@ -239,7 +239,7 @@ pub async fn login(
         match propose(app, caller, vec![login]).await? {
             // It was set anew a moment ago, perhaps to the same words.
             Err(Denial::Stranger) if std::mem::take(&mut may_be_behind) => {
-                app.barrier(app.deadline()).await?
+                app.barrier(app.deadline()).await?;
             }
             done => return Ok(done.map_err(|denial| denied(&denial))?.map(|()| token)),
         }
