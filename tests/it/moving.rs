@@ -198,7 +198,9 @@ async fn what_cannot_be_imported_is_named() {
     refuses(url, &file, &[], 1, "cut short").await;
     refuses(url, &format!("{file}.not"), &[], 1, "No such file").await;
     refuses(url, &format!("{url}/elsewhere"), &[], 3, "etcd: it has no JSON API").await;
-    refuses(url, url, &["--etcd-user", "root"], 2, "needs a password").await;
+    // Everybody on the machine would see these.
+    refuses(url, url, &["--etcd-user", "root:secret"], 2, "a name alone").await;
+    refuses(url, url, &["--etcd-user", "root", "--etcd-password", "secret"], 2, "--etcd-password-file").await;
 }
 
 #[tokio::test]

@@ -55,7 +55,8 @@ fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.as_encoded_bytes().trim_ascii().is_empty())
 }
 
-fn text(name: &str) -> Result<Option<String>, Failure> {
+/// A variable that is set, and not blank.
+pub fn text(name: &str) -> Result<Option<String>, Failure> {
     let text = variable(name).map(OsString::into_string).transpose();
     text.map_err(|_| Failure::Usage(format!("{name} is not UTF-8")))
 }

@@ -15,6 +15,7 @@ use crate::bytes_arg::{bytes, readable};
 use crate::connection::{Connection, TIMEOUT};
 use crate::exit::{Failure, code_of};
 use crate::progress::{Progress, size};
+use crate::{password, proof};
 
 /// Leases asked for at once.
 const AT_ONCE: usize = 16;
@@ -22,6 +23,7 @@ const AT_ONCE: usize = 16;
 // The variables are those of etcdctl.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "A running etcd")]
+#[allow(clippy::doc_markdown, reason = "it is the help")]
 pub struct Access {
     /// Authority that signs its certificates, PEM [default: those of the system]
     #[arg(long = "etcd-cacert", env = "ETCDCTL_CACERT", value_name = "FILE")]
@@ -32,12 +34,12 @@ pub struct Access {
     /// The private key of that certificate, PEM
     #[arg(long = "etcd-key", env = "ETCDCTL_KEY", value_name = "FILE")]
     private_key: Option<PathBuf>,
-    /// A user who may read the keys
-    #[arg(long = "etcd-user", env = "ETCDCTL_USER", hide_env_values = true, value_name = "NAME[:PASSWORD]")]
+    /// A user who may read the keys, whose password is asked for [env: ETCDCTL_USER]
+    #[arg(long = "etcd-user", value_name = "NAME")]
     user: Option<String>,
-    /// The password of that user
-    #[arg(long = "etcd-password", env = "ETCDCTL_PASSWORD", hide_env_values = true, value_name = "PASSWORD")]
-    password: Option<String>,
+    /// File with that password; - is standard input [env: the password itself in ETCDCTL_PASSWORD]
+    #[arg(long = "etcd-password-file", value_name = "FILE")]
+    password_file: Option<PathBuf>,
 }
 
 pub enum Source {
@@ -104,14 +106,24 @@ impl Source {
 }
 
 impl Access {
+    /// The name and the password. That is never an argument, which all users of the machine would see.
     fn user(&self) -> Result<Option<(String, String)>, Failure> {
-        let Some(user) = self.user.as_deref().filter(|user| !user.is_empty()) else { return Ok(None) };
-        let Some((name, password)) =
-            self.password.as_deref().map(|password| (user, password)).or(user.split_once(':'))
-        else {
-            return Err(Failure::Usage("--etcd-user needs a password: set ETCDCTL_PASSWORD".into()));
+        const INSTEAD: &str = "--etcd-password-file or ETCDCTL_PASSWORD";
+        let flag = self.user.clone().filter(|user| !user.is_empty());
+        let is_flag = flag.is_some();
+        let Some(user) = flag.or(proof::text("ETCDCTL_USER")?) else { return Ok(None) };
+        let password = match (&self.password_file, proof::text("ETCDCTL_PASSWORD")?, user.split_once(':')) {
+            (Some(file), ..) => password::read(file)?.0,
+            (None, Some(password), _) => password,
+            (None, None, None) => password::ask(&format!("Password of {user} at etcd"), INSTEAD)?.0,
+            (None, None, Some(_)) if is_flag => {
+                return Err(Failure::Usage(format!(
+                    "--etcd-user takes a name alone: the password is asked for, or is in {INSTEAD}"
+                )));
+            }
+            (None, None, Some((name, password))) => return Ok(Some((name.into(), password.into()))),
         };
-        Ok(Some((name.to_owned(), password.to_owned())))
+        Ok(Some((user, password)))
     }
 }
 
