@@ -166,7 +166,7 @@ pub struct KvHistory {
 pub struct Put {
     pub key: Key,
     pub revision: u64,
-    /// 1 when the put created the key.
+    /// 1 when the put created the key; 0 for a caller that may not read it.
     pub version: u64,
     /// The session the key now lives with; with `ttl` a private one made by this put.
     pub session: Option<SessionId>,
@@ -184,6 +184,7 @@ struct PutWire {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
     revision: u64,
+    /// 1 when the put created the key; 0 for a caller that may not read it.
     version: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     session: Option<SessionId>,
@@ -215,7 +216,7 @@ impl TryFrom<PutWire> for Put {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Deleted {
-    /// How many keys were deleted.
+    /// How many keys were deleted; always 1 for a caller that may not read the key.
     pub deleted: u64,
     pub revision: u64,
     /// What was there before, with `return=previous` on one key.

@@ -60,7 +60,7 @@ pub struct Published {
     /// Of a batch, the seq of its first message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_seq: Option<u64>,
-    /// Of a batch, the seq of its last message.
+    /// Of a batch, the seq of its last message. 0 for a caller that may not read the topic.
     pub seq: u64,
     pub revision: u64,
 }

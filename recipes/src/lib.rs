@@ -235,6 +235,12 @@ impl Outcome {
     pub fn decode(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
         minicbor::decode(bytes)
     }
+
+    /// As an outcome of the store.
+    #[must_use]
+    pub fn encode(&self) -> coracle_store::Outcome {
+        coracle_store::Outcome::Program(encoded(self).into())
+    }
 }
 
 impl Refusal {

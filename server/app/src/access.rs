@@ -5,6 +5,7 @@
 //! before each frame, and whatever waits is ended by its [`Vigil`]. A no is never of the past: the node catches up first.
 
 pub mod admin;
+mod blind;
 mod identify;
 mod meter;
 mod pass;
@@ -23,6 +24,7 @@ use coracle_store::access::{Denial, Kind, Need};
 
 use crate::{App, Fault};
 
+pub(crate) use blind::Blind;
 pub use identify::{Proof, Visitor};
 pub use meter::Counted;
 pub use pass::{Pass, Want};

@@ -1,6 +1,8 @@
 //! Who asks: in whose name, under which guards and key, since when, and until when an answer is owed.
 
-use coracle_store::access::Basis;
+use std::sync::Arc;
+
+use coracle_store::access::{Basis, Rights};
 use coracle_store::command::Condition;
 use coracle_store::{Action, ClaimId, Command, Idempotency, Principal};
 use tokio::time::Instant;
@@ -11,6 +13,8 @@ pub struct Caller {
     pub principal: Principal,
     /// The token or password by which it is known.
     pub basis: Option<Basis>,
+    /// Its rights, if it may write something that it may not read.
+    pub blind: Option<Arc<Rights>>,
     /// What must be held for the change to be made.
     pub guards: Vec<Condition>,
     /// The client's name for this call, by which a retry finds what the first one did.
@@ -33,6 +37,7 @@ impl Caller {
         Self {
             principal,
             basis: None,
+            blind: None,
             guards,
             idempotency: None,
             former_fingerprint: None,
@@ -55,7 +60,8 @@ impl Caller {
     /// The same caller without conditions, for what takes something back.
     #[must_use]
     pub fn unconditional(&self) -> Self {
-        Self { basis: self.basis, ..Self::new(self.principal.clone(), self.received, self.deadline) }
+        let (basis, blind) = (self.basis, self.blind.clone());
+        Self { basis, blind, ..Self::new(self.principal.clone(), self.received, self.deadline) }
     }
 
     /// The n-th part of a change that takes several entries: the first carries the client's key, the others keys

@@ -153,6 +153,8 @@ pub fn not_found(name: &str) -> Fault {
 #[must_use]
 pub fn fault(refusal: &Refusal) -> Fault {
     match refusal {
+        // To somebody who may not read it.
+        Refusal::Full(0, 0) => Fault::new(Code::QueueFull, "the queue takes no more"),
         Refusal::Full(length, max) => {
             let detail = format!("the queue takes no more length={length} max={max}");
             Fault::new(Code::QueueFull, detail).with("length", length).with("max", max)

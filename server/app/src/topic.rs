@@ -134,6 +134,8 @@ pub fn fault(refusal: &topic::Refusal) -> Fault {
             let detail = format!("somebody has published since last_seq={actual}");
             Fault::new(Code::SeqMismatch, detail).with("last_seq", actual)
         }
+        // To somebody who may not read it.
+        Refusal::Full(0, 0) => Fault::new(Code::TopicFull, "the topic would keep more than it may"),
         Refusal::Full(messages, bytes) => {
             let detail = format!("the topic would keep more than it may messages={messages} bytes={bytes}");
             Fault::new(Code::TopicFull, detail).with("messages", messages).with("bytes", bytes)

@@ -5,6 +5,7 @@ use coracle_raft::node::Circumstance;
 use coracle_recipes::{self as recipes, Verb};
 use coracle_store::{Action, Operation, Outcome, Refusal, Reply, Revision};
 
+use crate::access::Blind;
 use crate::refusal::refused;
 use crate::{App, Caller, Fault};
 
@@ -68,18 +69,21 @@ impl App {
     ///
     /// # Errors
     /// It is not known to be there in time.
-    pub(crate) async fn propose(&self, caller: Caller, action: Action) -> Result<Reply, Circumstance> {
-        let (deadline, mut former) = (caller.deadline, caller.former_fingerprint);
+    pub(crate) async fn propose(&self, mut caller: Caller, action: Action) -> Result<Reply, Circumstance> {
+        let (deadline, mut former, blind) = (caller.deadline, caller.former_fingerprint, caller.blind.take());
         let mut command = caller.command(action);
         let mut is_former = former.is_some() && !self.knows_claims();
         loop {
             if is_former && let Some((key, former)) = command.idempotency.as_mut().zip(former.take()) {
                 key.fingerprint = former;
             }
-            let reply = self.node.propose(&command, deadline).await?;
+            let mut reply = self.node.propose(&command, deadline).await?;
             // The first request with this key may have come before the level rose.
             is_former = former.is_some() && matches!(reply.result, Err(Refusal::IdempotencyKeyReused));
             if !is_former {
+                if let Some(rights) = &blind {
+                    Blind(rights).veil(&command.action, &mut reply);
+                }
                 return Ok(reply);
             }
         }

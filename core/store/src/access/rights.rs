@@ -21,11 +21,13 @@ impl Spans {
         Self(spans)
     }
 
+    /// The end of the last one that does not begin behind a key.
+    fn end_of(&self, key: &Key) -> Option<&Key> {
+        self.0[..self.0.partition_point(|(start, _)| start <= key)].last().map(|(_, end)| end)
+    }
+
     fn cover(&self, names: &Names) -> bool {
-        let first = names.first();
-        let Some((_, end)) = self.0[..self.0.partition_point(|(start, _)| start <= first)].last() else {
-            return false;
-        };
+        let Some(end) = self.end_of(names.first()) else { return false };
         if let Names::One(key) = names { key < end } else { names.end() <= *end }
     }
 }
@@ -35,6 +37,7 @@ impl Spans {
 pub struct Rights {
     is_admin: bool,
     by_verb: [Spans; Verb::ALL.len()],
+    writes_blindly: bool,
     /// Of each the greatest that one of its roles has. Bytes are counted by role, and not here.
     pub limits: Limits,
 }
@@ -52,9 +55,14 @@ impl Rights {
         let spans = |verb| Spans::of(all().filter(|rule| rule.allows(verb)).flat_map(Rule::spread));
         let most =
             |limit: fn(&Limits) -> Option<u64>| roles.iter().filter_map(|role| limit(&role.limits)).max();
+        let by_verb = Verb::ALL.map(spans);
+        let is_read = |(start, end): &(Key, Key)| {
+            by_verb[Verb::Read as usize].end_of(start).is_some_and(|read_until| end <= read_until)
+        };
         Self {
             is_admin: roles.iter().any(|role| role.is_admin()),
-            by_verb: Verb::ALL.map(spans),
+            writes_blindly: !by_verb[Verb::Write as usize].0.iter().all(is_read),
+            by_verb,
             limits: Limits {
                 rate: most(|it| it.rate),
                 streams: most(|it| it.streams),
@@ -68,6 +76,12 @@ impl Rights {
     #[must_use]
     pub fn is_admin(&self) -> bool {
         self.is_admin
+    }
+
+    /// Whether there is a name that may be written and not read.
+    #[must_use]
+    pub fn writes_blindly(&self) -> bool {
+        self.writes_blindly
     }
 
     /// Whether every name that it asks for is allowed, by one rule or by several.

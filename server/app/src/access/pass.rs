@@ -100,8 +100,12 @@ impl Pass {
     /// Who asks the log by it.
     #[must_use]
     pub fn caller(&self, received: Instant, deadline: Instant) -> Caller {
-        let basis = self.known.as_ref().and_then(|known| known.basis);
-        Caller { basis, ..Caller::new(self.principal.clone(), received, deadline) }
+        let mut caller = Caller::new(self.principal.clone(), received, deadline);
+        if let Some(known) = &self.known {
+            caller.basis = known.basis;
+            caller.blind = Some(&known.granted().rights).filter(|it| it.writes_blindly()).cloned();
+        }
+        caller
     }
 
     #[must_use]

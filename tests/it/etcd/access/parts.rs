@@ -52,6 +52,19 @@ async fn one_foreign_part_refuses_a_transaction_wherever_it_stands() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_blind_delete_does_not_tell_whether_the_key_was_there() {
+    let node = Node::closed().await;
+    let team = node.add("team", json!({"allow": ["read,write kv/in/*", "write kv/blind/*"]})).await;
+    for (key, deleted) in [("blind/absent", json!("1")), ("in/absent", Value::Null)] {
+        let delete = json!({"key": b64(key)});
+        assert_eq!(v3(&team, "kv/deleterange", delete.clone()).await["deleted"], deleted);
+        let asked = nested(&["success"], "success", &json!({"request_delete_range": delete}));
+        let inner = &v3(&team, "kv/txn", asked).await["responses"][0]["response_txn"];
+        assert_eq!(inner["responses"][0]["response_delete_range"]["deleted"], deleted, "{inner}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_foreign_lease_is_as_one_that_has_ended() {
     let node = Node::closed().await;
     let role = json!({"allow": ["read,write kv/in/*"]});

@@ -210,3 +210,46 @@ async fn who_only_sends_cannot_take_the_item_of_another_along() {
     sender.may("POST /v1/queues/q/messages?id=north", "v").await;
     sender.lacks("read queues/q", "POST /v1/queues/q/messages?id=north&ttl=5s", "v").await;
 }
+
+/// The version, `deleted` and `seq` told a blind writer what others had written.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blind_writer_is_told_the_same_whatever_was_there() {
+    let (_running, admin) = closed().await;
+    let rules = ["write kv/box/*", "write topics/box.*", "write queues/box", "read,write kv/own"];
+    let blind = admin.with("blind", &rules).await;
+    let operation = |operation: Value| json!({"then": [{"op": "get", "key": "own"}, operation]}).to_string();
+    for (line, body) in [
+        ("PUT /v1/kv/box/NAME", "v".to_owned()),
+        ("DELETE /v1/kv/box/NAME", String::new()),
+        ("POST /v1/topics/box.NAME/messages", "v".into()),
+        ("POST /v1/txn", operation(json!({"op": "put", "key": "box/NAME", "value": "v"}))),
+        ("POST /v1/txn", operation(json!({"op": "delete", "key": "box/NAME"}))),
+        ("POST /v1/txn", operation(json!({"op": "publish", "topic": "box.NAME", "value": "v"}))),
+    ] {
+        admin.may("PUT /v1/kv/box/there", "v").await;
+        admin.may("POST /v1/topics/box.there/messages", "v").await;
+        admin.may("DELETE /v1/kv/box/absent", "").await;
+        let told = async |name| {
+            let answer = blind.call(&line.replace("NAME", name), &body.replace("NAME", name)).await;
+            let mut json = answer.json();
+            (json["revision"], json["key"]) = (Value::Null, Value::Null);
+            (answer.status, json)
+        };
+        let there = told("there").await;
+        assert!(there.0 < 300, "{line}: {there:?}");
+        assert_eq!(there, told("absent").await, "{line} {body}");
+    }
+    assert_eq!(blind.may("PUT /v1/kv/own", "v").await["version"], 1);
+
+    admin.may("PUT /v1/queues/box", r#"{"max_length":1}"#).await;
+    admin.may("PUT /v1/topics/box.full", r#"{"max_messages":1,"overflow":"reject"}"#).await;
+    for (code, line, count) in [
+        ("queue_full", "POST /v1/queues/box/messages", "length"),
+        ("topic_full", "POST /v1/topics/box.full/messages", "messages"),
+    ] {
+        admin.may(line, "v").await;
+        assert!(admin.gets(code, line, "v").await[count].is_u64());
+        let problem = blind.gets(code, line, "v").await;
+        assert!(problem[count].is_null() && !problem["detail"].to_string().contains('='), "{problem}");
+    }
+}
