@@ -102,8 +102,7 @@ pub async fn resign(mut call: Call) -> Answer {
 /// `POST /v1/elections/{name}/renew`: renews the session, if it leads.
 pub async fn renew(mut call: Call) -> Answer {
     let claim = claim(&mut call)?;
-    call.claim(true)?;
-    let caller = call.asks().await?;
+    let caller = call.renews(claim.session).await?;
     Ok(renewed(&app::renew(&call.edge, &caller, &claim).await?))
 }
 

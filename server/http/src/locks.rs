@@ -100,8 +100,7 @@ pub async fn release(mut call: Call) -> Answer {
 /// `POST /v1/locks/{name}/renew`: renews the session, if it holds the lock.
 pub async fn renew(mut call: Call) -> Answer {
     let claim = claim(&mut call)?;
-    call.claim(true)?;
-    let caller = call.asks().await?;
+    let caller = call.renews(claim.session).await?;
     Ok(renewed(&app::renew(&call.edge, &caller, &claim).await?))
 }
 

@@ -124,24 +124,32 @@ impl Pass {
     /// # Errors
     /// It is not allowed, or nobody could be asked.
     pub async fn demand(&self, app: &App, want: impl Into<Want>) -> Result<(), Fault> {
-        let Some(known) = &self.known else { return Ok(()) };
-        let want = want.into();
-        let rights = known.granted().rights.clone();
+        let Some((want, known)) = self.grant(app, want.into()).zip(self.known.as_ref()) else {
+            return Ok(());
+        };
+        Box::pin(self.insist(app, known, &want)).await?;
+        known.granted().wants.push(want);
+        Ok(())
+    }
+
+    /// The same if it is allowed by what is known here, as nearly always. Otherwise the want comes back.
+    #[must_use]
+    pub fn grant(&self, app: &App, want: Want) -> Option<Want> {
+        let known = self.known.as_ref()?;
         let is_allowed = match &want {
-            Want::Right(need) => rights.allow(need),
-            Want::Session(..) if rights.is_admin() => true,
+            Want::Right(need) => known.granted().rights.allow(need),
             // One that is not known here may have just been opened by another.
             Want::Session(id, how) => app.node.read(|store| {
-                store
-                    .session(*id)
-                    .is_some_and(|it| store.judge(&self.principal, &rights).uses(it, *how).is_ok())
+                let rights = &known.granted().rights;
+                let judge = store.judge(&self.principal, rights);
+                rights.is_admin() || store.session(*id).is_some_and(|it| judge.uses(it, *how).is_ok())
             }),
         };
         if !is_allowed {
-            Box::pin(self.insist(app, known, &want)).await?;
+            return Some(want);
         }
         known.granted().wants.push(want);
-        Ok(())
+        None
     }
 
     /// The call keeps alive a session that it was allowed to use: the pass is good only as long as it may be renewed.

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 
 use coracle_api::{Code, Problem, Span};
 use http::Uri;
+use http::uri::PathAndQuery;
 use percent_encoding::percent_decode;
 
 use crate::say::problem::{Answer, Refused, bad_query};
@@ -22,7 +23,7 @@ const REPEATED: &[&str] = &["if_held", "tag", "exclude", "receipt", "acks"];
 /// typo is never silent.
 #[derive(Debug, Default)]
 pub struct Query {
-    uri: Uri,
+    target: Option<PathAndQuery>,
     params: Vec<Param>,
     /// The names asked for so far: what an unknown one could have been. Empty if no parameter was given.
     asked: Vec<Cow<'static, str>>,
@@ -67,7 +68,7 @@ impl Query {
             }
             start = end + 1;
         }
-        Ok(Self { uri: uri.clone(), params, asked: Vec::with_capacity(ASKED) })
+        Ok(Self { target: uri.path_and_query().cloned(), params, asked: Vec::with_capacity(ASKED) })
     }
 
     /// Whether one of these parameters was given.
@@ -83,7 +84,10 @@ impl Query {
     /// The same as text, and left for whoever takes it.
     pub fn peek(&self, name: &str) -> Option<String> {
         let param = self.params.iter().find(|param| param.name == name)?;
-        Some(String::from_utf8_lossy(&decode(&self.uri.query()?[param.value.clone()])).into_owned())
+        Some(
+            String::from_utf8_lossy(&decode(&text_of(self.target.as_ref())[param.value.clone()]))
+                .into_owned(),
+        )
     }
 
     /// Remember what is asked for, for the one who gave something else.
@@ -95,7 +99,7 @@ impl Query {
 
     fn take(&mut self, name: &'static str) -> Option<Cow<'_, [u8]>> {
         self.ask(name);
-        let query = self.uri.query().unwrap_or_default();
+        let query = text_of(self.target.as_ref());
         let param = self.params.iter_mut().find(|p| !p.taken && p.name == name)?;
         param.taken = true;
         Some(decode(&query[param.value.clone()]))
@@ -129,7 +133,7 @@ impl Query {
     /// A value that is not UTF-8.
     pub fn under(&mut self, prefix: &str) -> Answer<Vec<(String, String)>> {
         self.ask(format!("{prefix}*"));
-        let query = self.uri.query().unwrap_or_default();
+        let query = text_of(self.target.as_ref());
         let mut found = Vec::new();
         for param in self.params.iter_mut().filter(|p| !p.taken && p.name.starts_with(prefix)) {
             param.taken = true;
@@ -143,7 +147,7 @@ impl Query {
     /// Whether a parameter is given with just this value; any other is left for somebody else to take.
     pub fn takes(&mut self, name: &'static str, value: &[u8]) -> bool {
         self.ask(name);
-        let query = self.uri.query().unwrap_or_default();
+        let query = text_of(self.target.as_ref());
         let found = self.params.iter_mut().find(|p| !p.taken && p.name == name);
         let Some(param) = found.filter(|p| *decode(&query[p.value.clone()]) == *value) else { return false };
         param.taken = true;
@@ -218,7 +222,7 @@ impl Query {
 
     /// The parameters in the order of their names without `idempotency_key`: what an idempotent retry must repeat.
     pub fn canonical(&self) -> Vec<(&str, &str)> {
-        let query = self.uri.query().unwrap_or_default();
+        let query = text_of(self.target.as_ref());
         let mut all: Vec<_> = self
             .params
             .iter()
@@ -263,6 +267,10 @@ pub fn integer(text: &[u8]) -> Option<i64> {
 
 fn out_of_range(name: &str, range: &RangeInclusive<u64>) -> Refused {
     bad_query(name, format!("a whole number min={} max={}", range.start(), range.end()))
+}
+
+fn text_of(target: Option<&PathAndQuery>) -> &str {
+    target.and_then(PathAndQuery::query).unwrap_or_default()
 }
 
 fn decode_name(raw: &str) -> Answer<Cow<'static, str>> {

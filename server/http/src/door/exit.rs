@@ -26,6 +26,23 @@ use crate::say::respond::{self, REVISION};
 #[derive(Clone)]
 pub struct Noted(pub String, pub Option<Principal>);
 
+/// What a call leaves at the gate for its answer.
+pub struct Entered {
+    pub way: &'static Way,
+    pub pass: Pass,
+    pub target: Option<PathAndQuery>,
+}
+
+impl Entered {
+    /// The answer that leaves. Most have nothing to do at the exit.
+    pub fn leave(self, edge: &Edge, peer: &Arc<Peer>, response: Response) -> Response {
+        let is_plain = !matches!(response.body(), Body::Streamed(_))
+            && response.extensions().is_empty()
+            && (!self.way.reads() || self.pass.check(edge).is_ok());
+        if is_plain { response } else { Exit::new(edge, peer, self).leave(response) }
+    }
+}
+
 /// See the module.
 pub struct Exit {
     edge: Edge,
@@ -38,16 +55,8 @@ pub struct Exit {
 }
 
 impl Exit {
-    pub fn new(edge: &Edge, peer: &Arc<Peer>, way: &'static Way, target: Option<PathAndQuery>) -> Self {
-        let (pass, owes_a_line) = (peer.visitor.pass(), way.is_audited(edge));
-        Self { edge: edge.clone(), peer: peer.clone(), pass, way, target, owes_a_line }
-    }
-
-    /// Whether the answer to a stranger has anything to do here.
-    pub fn concerns(edge: &Edge, way: &Way, response: &Response) -> bool {
-        matches!(response.body(), Body::Streamed(_))
-            || !response.extensions().is_empty()
-            || (way.reads() && edge.is_closed())
+    pub fn new(edge: &Edge, peer: &Arc<Peer>, Entered { way, pass, target }: Entered) -> Self {
+        Self { edge: edge.clone(), peer: peer.clone(), pass, way, target, owes_a_line: way.is_audited(edge) }
     }
 
     pub fn leave(mut self, mut response: Response) -> Response {

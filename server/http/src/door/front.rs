@@ -17,7 +17,7 @@ use crate::ask::call::{Call, Peer};
 use crate::door::account::{self, Account, TRACEPARENT};
 use crate::door::edge::Edge;
 use crate::door::event_source::EventSource;
-use crate::door::exit::Exit;
+use crate::door::exit::Entered;
 use crate::door::gate;
 use crate::door::guest::{self, Visit};
 use crate::door::hosts;
@@ -70,13 +70,13 @@ impl Service {
         let mut parked = None;
         let admitted = edge.admit(|| router::lead(&method, request.uri().path()).1.is_ok_and(Way::frees));
         let (route, mut response) = if let Some(admitted) = admitted {
-            let (route, handled, way) = handled(&edge, request, peer.clone(), admitted);
+            let (route, handled, entered) = handled(&edge, request, peer.clone(), admitted);
             if let Some(account) = &mut account {
                 account.route = route;
             }
             let mut response = sound(&id, account.as_deref(), handled).await;
-            if let Some(way) = way.filter(|way| Exit::concerns(&edge, way, &response)) {
-                response = Exit::new(&edge, &peer, way, None).leave(response);
+            if let Some(entered) = entered {
+                response = entered.leave(&edge, &peer, response);
             }
             (route, answered(&edge, &id, account.as_deref_mut(), response, link, &mut parked).await?)
         } else {
@@ -169,20 +169,20 @@ fn is_last(request: &Request) -> bool {
         || (request.body().size_hint().lower() > body::DRAIN_BYTES && request.version() < Version::HTTP_2)
 }
 
-/// The route it is counted under, the answer under way, and its way if it has not passed its exit.
+/// The route it is counted under, the answer under way, and what it needs at its exit if it has not passed that.
 fn handled(
     edge: &Edge,
     request: Request,
     peer: Arc<Peer>,
     admitted: Admitted,
-) -> (&'static str, Handled, Option<&'static Way>) {
+) -> (&'static str, Handled, Option<Entered>) {
     if let Err(refused) = check(edge, &request, &peer) {
         return ("", Box::pin(std::future::ready(Err(refused))), None);
     }
     let (route, found) = router::lead(request.method(), request.uri().path());
     match found.and_then(|way| Ok(gate::enter(Call::new(edge.clone(), request, peer, Some(admitted))?, way)))
     {
-        Ok((handled, way)) => (route, handled, way),
+        Ok((handled, entered)) => (route, handled, entered),
         Err(refused) => (route, Box::pin(std::future::ready(Err(refused))), None),
     }
 }

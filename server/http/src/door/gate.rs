@@ -1,14 +1,15 @@
 //! ① Who asks, and whether that one may: before a handler sees the request. What is checked later: [`super::exit`].
 
+use coracle_app::Caller;
 use coracle_app::access::{Pass, Proof, Want};
 use coracle_recipes::{rights, topic};
-use coracle_store::Family;
 use coracle_store::access::{Names, Need, Use, Verb};
+use coracle_store::{Family, SessionId};
 use futures::FutureExt;
 use http::header;
 
 use crate::ask::call::Call;
-use crate::door::exit::Exit;
+use crate::door::exit::{Entered, Exit};
 use crate::forms::objects::NAME;
 use crate::routes::access::Access;
 use crate::routes::router::{Handled, Way};
@@ -16,8 +17,8 @@ use crate::say::problem::{Answer, Refused};
 use crate::say::respond::{self, REVISION};
 use crate::topics;
 
-/// The answer under way. A stranger in an open cluster has all its exit still before it, which costs nothing until then.
-pub fn enter(call: Call, way: &'static Way) -> (Handled, Option<&'static Way>) {
+/// The answer under way. Most calls are let in at once and have their exit still before them, which costs nothing until then.
+pub fn enter(mut call: Call, way: &'static Way) -> (Handled, Option<Entered>) {
     if way.access == Access::Public {
         let (is_closed, handled) = (call.edge.is_closed(), call.hand_to(&way.handler));
         if !is_closed {
@@ -35,14 +36,28 @@ pub fn enter(call: Call, way: &'static Way) -> (Handled, Option<&'static Way>) {
         Access::Password => Some(call.pass.clone()),
         _ => call.edge.recognise(&call.peer.visitor, &proof),
     };
-    if pass.as_ref().is_some_and(Pass::is_stranger) && !way.is_audited(&call.edge) {
-        return (call.hand_to(&way.handler), Some(way));
+    match pass {
+        Some(pass) if !way.is_audited(&call.edge) && is_let_in(&call, way, &pass) => {
+            // Only the refusals of somebody who is known are worth a target.
+            let target = call.uri.path_and_query().filter(|_| !pass.is_stranger()).cloned();
+            call.pass = pass.clone();
+            (call.hand_to(&way.handler), Some(Entered { way, pass, target }))
+        }
+        pass => (Box::pin(guarded(call, way, pass.ok_or(proof))), None),
     }
-    (Box::pin(guarded(call, way, pass.ok_or(proof))), None)
+}
+
+/// Whether [`admit`] would say yes without asking anybody. If not, nothing has been counted.
+fn is_let_in(call: &Call, way: &Way, pass: &Pass) -> bool {
+    let is_granted = |want| pass.grant(&call.edge, want).is_none();
+    pass.is_stranger()
+        || (wants(call, way).is_ok_and(|wants| wants.into_iter().flatten().all(is_granted))
+            && pass.count_request(&call.edge, || way.frees()).is_ok())
 }
 
 async fn guarded(mut call: Call, way: &'static Way, pass: Result<Pass, Proof>) -> Answer {
-    let mut exit = Exit::new(&call.edge, &call.peer, way, call.uri.path_and_query().cloned());
+    let entered = Entered { way, pass: call.pass.clone(), target: call.uri.path_and_query().cloned() };
+    let mut exit = Exit::new(&call.edge, &call.peer, entered);
     let admitted = admit(&mut call, way, pass).await;
     exit.pass = call.pass.clone();
     if let Err(refused) = admitted {
@@ -81,7 +96,7 @@ async fn admit(call: &mut Call, way: &Way, pass: Result<Pass, Proof>) -> Answer<
     Ok(())
 }
 
-fn wants(call: &Call, way: &Way) -> Answer<[Option<Want>; 3]> {
+fn wants(call: &Call, way: &Way) -> Answer<[Option<Want>; 2]> {
     let (first, second) = match way.access {
         Access::Public | Access::Password | Access::Known => (None, None),
         Access::Object(verb, family) => {
@@ -95,15 +110,12 @@ fn wants(call: &Call, way: &Way) -> Answer<[Option<Want>; 3]> {
             (Some(read), verb.map(|verb| verb.on(rights::subscription(&it.subject, &it.name))))
         }
         Access::Session(how) => {
-            return Ok([call.name(NAME)?.parse().ok().map(|id| Want::Session(id, how)), None, None]);
+            return Ok([call.name(NAME)?.parse().ok().map(|id| Want::Session(id, how)), None]);
         }
         Access::Cluster(verb) => (Some(verb.on(Names::all(Family::CLUSTER))), None),
         Access::Admin => (Some(Need::everything()), None),
     };
-    // A renewal does not pass the log, which judges the session of all else.
-    let renewed = call.query.peek("session").filter(|_| way.route.ends_with("/renew"));
-    let renewed = renewed.and_then(|id| id.parse().ok()).map(|id| Want::Session(id, Use::Renew));
-    Ok([first.map(Want::Right), second.map(Want::Right), renewed])
+    Ok([first.map(Want::Right), second.map(Want::Right)])
 }
 
 /// The object in the path, or those that a list is asked for.
@@ -121,10 +133,25 @@ impl Call {
         if self.pass.is_stranger() {
             return Ok(());
         }
-        let demanded = self.pass.demand(&self.edge, need()).await;
+        match self.pass.grant(&self.edge, need().into()) {
+            None => Ok(()),
+            Some(want) => Box::pin(self.insist(want)).await,
+        }
+    }
+
+    async fn insist(&mut self, want: Want) -> Answer<()> {
+        let demanded = self.pass.demand(&self.edge, want).await;
         if demanded.is_err() {
-            Box::pin(self.forget_body()).await;
+            self.forget_body().await;
         }
         Ok(demanded?)
+    }
+
+    /// The caller of the renewal of a claim. That does not pass the log, which judges the session of all else.
+    pub async fn renews(&mut self, session: SessionId) -> Answer<Caller> {
+        self.claim(true)?;
+        let caller = self.asks().await?;
+        self.pass.demand(&self.edge, Want::Session(session, Use::Renew)).await?;
+        Ok(caller)
     }
 }
