@@ -1,7 +1,8 @@
 //! A stream that holds: a session, a claim or deliveries are the reader's for as long as it listens (`hold=true` over HTTP).
 //!
 //! The session is renewed while the stream is read and its [`Listener`] answers, so the ttl runs from the moment a machine
-//! is lost. When the stream is dropped the ttl runs as grace, or the session is closed at once.
+//! is lost. When the stream is dropped the ttl runs as grace, or the session is closed at once:
+//! but never because the reader's pass has lapsed, for it still believes in what it holds.
 //!
 //! What is held ([`Held`]) says when there is something to look at, and what is new.
 
@@ -16,6 +17,7 @@ use coracle_recipes::lock::Mode;
 use coracle_store::{Cause, Revision, SessionId, Step, Timestamp, session};
 use tokio::time::Instant;
 
+use crate::access::Pass;
 use crate::claim::Standing;
 use crate::renewals::{NOT_RENEWED, Renewal, Renewed, SESSION_EXPIRED};
 use crate::rest::{Leave, Woken};
@@ -160,6 +162,17 @@ pub struct Stream<H: Held> {
     held: H,
     begun: bool,
     pace: Pace,
+    pass: Option<Pass>,
+}
+
+impl<H: Held> Drop for Stream<H> {
+    fn drop(&mut self) {
+        let Self { holding, begun, pass, .. } = self;
+        let may_be_believed = !holding.ended && (holding.granted || !*begun);
+        if may_be_believed && pass.as_ref().is_some_and(|pass| pass.check(&holding.app).is_err()) {
+            holding.end();
+        }
+    }
 }
 
 impl<H: Held> Stream<H> {
@@ -200,7 +213,7 @@ impl<H: Held> Stream<H> {
             keeping,
             _place: place,
         };
-        Ok(Self { holding, held, begun: false, pace: Pace::new() })
+        Ok(Self { holding, held, begun: false, pace: Pace::new(), pass: None })
     }
 
     #[must_use]
@@ -216,6 +229,12 @@ impl<H: Held> Stream<H> {
     /// Renew only while this listener answers.
     pub fn set_listener(&mut self, listener: impl Listener + 'static) {
         self.pace.listener = Some(Box::new(listener));
+    }
+
+    /// The reader's, which from now on is good only as long as the session may be renewed.
+    pub fn set_pass(&mut self, pass: Pass) {
+        pass.keeps(self.holding.session);
+        self.pass = Some(pass);
     }
 
     /// What is new, one thing at least; `None` at the end.

@@ -153,7 +153,7 @@ impl Pass {
     }
 
     /// The call keeps alive a session that it was allowed to use: the pass is good only as long as it may be renewed.
-    pub fn keeps(&self, session: SessionId) {
+    pub(crate) fn keeps(&self, session: SessionId) {
         if let Some(known) = &self.known {
             known.granted().wants.push(Want::Session(session, Use::Renew));
         }

@@ -69,7 +69,7 @@ pub fn response<H: Held>(
     let Reader { sse, link, pass, idle_timeout } = reader;
     stream.set_listener(Presence::holding(link, stream.ttl().as_duration(), idle_timeout));
     let session = stream.session();
-    pass.keeps(session);
+    stream.set_pass(pass);
     let frames =
         futures::stream::unfold((stream, Frames::new(sse)), move |(mut stream, mut frames)| async move {
             while frames.is_empty() {

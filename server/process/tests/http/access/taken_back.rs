@@ -169,6 +169,37 @@ async fn no_stream_keeps_alive_what_hangs_on_its_session_without_a_right() {
     }
 }
 
+/// The end of the stream closed the session, as if its reader had left: the lock had two holders.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_held_stays_though_it_was_to_expire_with_its_connection() {
+    let (_running, admin) = closed().await;
+    let (team, worker) = (admin.with("team", &["write locks/*", "admin sessions/*"]).await, &admin);
+    let id = worker.session("ttl=1h").await;
+    worker.may(&format!("POST /v1/locks/kept/acquire?session={id}"), "").await;
+    let mut streams = Vec::new();
+    for line in
+        ["POST /v1/locks/own/acquire?hold=true&ttl=1h&".into(), format!("POST /v1/sessions/{id}/hold?")]
+    {
+        let mut stream = team.stream(&format!("{line}on_disconnect=expire")).await;
+        stream.frame().await;
+        streams.push(stream);
+    }
+    let mut waiter = team.stream("POST /v1/locks/own/acquire?hold=true&ttl=1h&on_disconnect=expire").await;
+    assert_eq!(waiter.frame().await["type"], "waiting");
+    admin.may("DELETE /v1/auth/tokens/team", "").await;
+    for stream in streams.into_iter().chain([waiter]) {
+        assert_eq!(end_of(stream).await["code"], "unauthenticated");
+    }
+    eventually("who only waited has left", async || {
+        admin.call("GET /v1/locks/own", "").await.json()["waiters"].as_array().is_none_or(Vec::is_empty)
+    })
+    .await;
+    for lock in ["own", "kept"] {
+        let tried = admin.call(&format!("POST /v1/locks/{lock}/acquire?ttl=1h&wait=200ms"), "").await;
+        assert!(tried.status >= 400, "{lock}: {}", tried.text());
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn nor_does_another_by_an_instance() {
     let (_running, admin) = closed().await;
