@@ -222,8 +222,10 @@ impl Inner {
             action => action,
         };
         match action {
-            // Access too: who is to make room must get in, and who takes it must be got out.
-            Action::Expire(_)
+            // Access too: who is to make room must get in, and who takes it must be got out. By a noop a repeated receive
+            // takes its messages over, and a change of members is judged.
+            Action::Noop
+            | Action::Expire(_)
             | Action::Compact(_)
             | Action::Advance
             | Action::TakeBack(_)
@@ -233,8 +235,6 @@ impl Inner {
             | Action::Raise(_)
             | Action::Transaction(_)
             | Action::Proven(..) => false,
-            // With a key it is how a repeated receive takes its messages over.
-            Action::Noop => command.idempotency.is_some(),
             Action::One(operation) => drains(operation),
             Action::Etcd(ask) => ask.drains(),
             Action::Claim(claiming) => claiming.operation.is_none_or(drains),
