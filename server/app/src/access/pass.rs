@@ -262,15 +262,16 @@ impl App {
             .read(|store| store.session(session).is_some_and(|it| it.owner.is_known() && it.owner != *who))
     }
 
-    /// Whether somebody may renew a session by something that hangs on it: if it and the owner may hold all of that.
+    /// Whether somebody may renew a session by something that hangs on it: if it and the owner may hold all of that, or if
+    /// it may renew the session itself.
     pub(crate) fn may_keep(&self, who: &Principal, session: SessionId) -> bool {
         self.node.read(|store| {
-            let may = |who: &Principal| {
-                let rights = store.policy().rights(who, store.now());
-                rights.is_some_and(|it| it.is_admin() || store.judge(who, it).holds(session, false).is_ok())
-            };
+            let judge = |who| store.policy().rights(who, store.now()).map(|it| (it, store.judge(who, it)));
+            let may =
+                |who| judge(who).is_some_and(|(it, by)| it.is_admin() || by.holds(session, false).is_ok());
             let owner = store.session(session).map(|it| &it.owner).filter(|it| it.is_known() && *it != who);
-            may(who) && owner.is_none_or(may)
+            (may(who) && owner.is_none_or(may))
+                || judge(who).is_some_and(|(_, by)| by.session(session, Use::Renew).is_ok())
         })
     }
 }

@@ -209,6 +209,10 @@ async fn nor_does_another_by_an_instance() {
     bob.may("POST /v1/services/s/instances/i/renew", "").await;
     admin.allow("ann", &[]).await;
     bob.gets("permission_denied", "POST /v1/services/s/instances/i/renew", "").await;
+    // But who may renew the session itself, as the heir of a token does.
+    admin.may("DELETE /v1/auth/tokens/ann", "").await;
+    admin.allow("bob", &["write services/s", "write sessions/token:ann"]).await;
+    bob.may("POST /v1/services/s/instances/i/renew", "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
