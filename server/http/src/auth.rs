@@ -89,7 +89,9 @@ pub async fn set_user(mut call: Call) -> Answer {
     let caller = call
         .caller(format!("{roles:?} {:?}", config.password.as_ref().map(|it| it.0.is_empty())).as_bytes())?;
     let password = match &config.password {
-        Some(password) if !password.0.is_empty() => Some(Some(call.edge.hash_password(password).await?)),
+        Some(password) if !password.0.is_empty() => {
+            Some(Some(call.edge.password_for(&name, password).await?))
+        }
         given => given.as_ref().map(|_| None),
     };
     let edit = |before: Option<(User, Revision)>| {
@@ -111,7 +113,7 @@ pub async fn set_user(mut call: Call) -> Answer {
     }
     let mut response = written::<User>(&call, &name, &done)?;
     if let (Some(Noted(detail, _)), Some(_)) = (response.extensions_mut().get_mut(), password) {
-        detail.push_str(", with another password");
+        detail.push_str(", with a password");
     }
     Ok(response)
 }

@@ -147,6 +147,10 @@ impl App {
     /// It is too long to be one.
     pub async fn has_password(&self, user: &str, given: &Secret) -> Result<bool, Fault> {
         let Some(stored) = self.password_of(&Principal::user(user)) else { return Ok(false) };
+        self.is_hash_of(stored, given).await
+    }
+
+    async fn is_hash_of(&self, stored: Password, given: &Secret) -> Result<bool, Fault> {
         let turn = self.gate.passwords.turn.clone().acquire_owned().await.ok();
         Ok(hash(stored, given, turn).await?.0 == stored)
     }
@@ -217,11 +221,21 @@ impl App {
         Ok(stored)
     }
 
-    /// What is stored of a new password.
+    /// What is stored of the password that a user is given. The one that it has stays as it is, and so do its logins.
     ///
     /// # Errors
     /// It is empty or too long.
-    pub async fn hash_password(&self, password: &Secret) -> Result<Password, Fault> {
+    pub async fn password_for(&self, user: &str, given: &Secret) -> Result<Password, Fault> {
+        match self.password_of(&Principal::user(user)) {
+            Some(stored) if given.0.len() <= PASSWORD_BYTES && self.is_hash_of(stored, given).await? => {
+                Ok(stored)
+            }
+            _ => self.hash_password(given).await,
+        }
+    }
+
+    /// What is stored of a new password.
+    pub(super) async fn hash_password(&self, password: &Secret) -> Result<Password, Fault> {
         if !(1..=PASSWORD_BYTES).contains(&password.0.len()) {
             return Err(Fault::new(
                 Code::InvalidArgument,

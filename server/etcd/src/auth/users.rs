@@ -18,7 +18,7 @@ use crate::wire::auth::{
 use crate::wire::{Bare, Nothing};
 
 /// What is kept of a password. An empty one is none.
-async fn hashed(call: &Call, password: String, hashed: &str) -> Answer<Option<Password>> {
+async fn hashed(call: &Call, user: &str, password: String, hashed: &str) -> Answer<Option<Password>> {
     if !hashed.is_empty() {
         return Err(Status::invalid_argument(
             "coracle: hashedPassword is not taken, for passwords are hashed by argon2id and not by bcrypt: send password",
@@ -27,7 +27,7 @@ async fn hashed(call: &Call, password: String, hashed: &str) -> Answer<Option<Pa
     if password.is_empty() {
         return Ok(None);
     }
-    call.app.hash_password(&Secret(password)).await.said().map(Some)
+    call.app.password_for(user, &Secret(password)).await.said().map(Some)
 }
 
 pub async fn add(call: Call, request: UserAddRequest) -> Answer<Bare> {
@@ -38,7 +38,7 @@ pub async fn add(call: Call, request: UserAddRequest) -> Answer<Bare> {
     }
     let name = admin::name(&name).said()?;
     let has_none = options.is_some_and(|options| options.no_password);
-    let password = if has_none { None } else { hashed(&call, password, &hashed_password).await? };
+    let password = if has_none { None } else { hashed(&call, &name, password, &hashed_password).await? };
     let change = User { roles: Vec::new(), password }.change(name, Precondition::Absent).said()?;
     let added = admin::change(&call.app, call.caller(), vec![change]).await;
     said_as(added, Code::AlreadyExists, "user name already exists").map(|_| bare(&call))
@@ -65,7 +65,7 @@ pub async fn delete(call: Call, request: NameRequest) -> Answer<Bare> {
 pub async fn change_password(call: Call, request: ChangePasswordRequest) -> Answer<Bare> {
     let ChangePasswordRequest { name, password, hashed_password } = request;
     call.note(|| format!("name={name:?}"));
-    let password = hashed(&call, password, &hashed_password).await?;
+    let password = hashed(&call, &name, password, &hashed_password).await?;
     edit(&call, &name, |user| Ok(User { password, ..user })).await.said()
 }
 

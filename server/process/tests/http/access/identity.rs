@@ -178,3 +178,19 @@ async fn nothing_is_replaced_or_left_dangling_in_silence() {
     assert_eq!([&page["items"][0]["name"], &next["items"][0]["name"]], ["admin", "ci"]);
     assert!(!format!("{page}{next}").contains("cor_"));
 }
+
+/// Each run of a provisioning script ended the user's logins, and its calls under way.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_same_password_set_again_ends_nothing() {
+    let (_running, admin) = closed().await;
+    let set = async |password| {
+        admin.may("PUT /v1/auth/users/ann", &json!({ "password": password }).to_string()).await
+    };
+    set("one").await;
+    let login = admin.may("POST /v1/auth/login", r#"{"user":"ann","password":"one"}"#).await;
+    let ann = admin.bearing(login["token"].as_str().unwrap());
+    set("one").await;
+    ann.may("GET /v1/auth/me", "").await;
+    set("two").await;
+    ann.gets("unauthenticated", "GET /v1/auth/me", "").await;
+}
