@@ -37,6 +37,7 @@ pub async fn grant(call: Call, request: GrantRequest) -> Answer<Granted> {
 
 pub async fn revoke(call: Call, request: Lease) -> Answer<Bare> {
     let id = session(request.id);
+    call.pass.count_closing(&call.app, id).await.said()?;
     let is_foreign = call.app.is_anothers(&call.pass.principal, id);
     let note = || Note::new(format!("the lease of another id={id}").into());
     let exit = is_foreign.then(|| Exit { guest: call.guest.clone(), note: Some(note()) });

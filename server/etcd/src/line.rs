@@ -77,7 +77,9 @@ async fn change(call: &Call, request: &ProclaimRequest, value: Option<Value>) ->
         request.leader.as_ref().ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
     let (created, lease) = (Revision(leader.rev.cast_unsigned()), kv::lease(leader.lease));
     let place = Place { key: key(&leader.key)?, created, lease };
-    call.demand(|| Verb::Write.on(Names::One(place.key.clone()))).await.said()?;
+    for verb in [Verb::Write, Verb::Read] {
+        call.demand(|| verb.on(Names::One(place.key.clone()))).await.said()?;
+    }
     let changed = line::change(&call.app, call.caller(), &place, value).await;
     let (was_there, revision) = changed.map_err(|fault| status(&fault))?;
     Ok((was_there, Bare { header: call.header(revision) }))

@@ -7,7 +7,7 @@ mod list;
 use coracle_api::{Code, Problem, Span};
 use coracle_app::kv as app;
 use coracle_store::access::{Names, Verb};
-use coracle_store::command::{Append, Attach, Delete, Put};
+use coracle_store::command::{Append, Attach, Delete, Precondition, Put};
 use coracle_store::{Family, Key, Revision, Selection, SessionId, Value, limits};
 use http::{Method, StatusCode, header};
 use percent_encoding::percent_decode_str;
@@ -179,6 +179,9 @@ async fn valid_for(
 async fn delete(mut call: Call, key: Key) -> Answer {
     let precondition = precondition(&mut call)?;
     let return_previous = previous(&mut call)?;
+    if return_previous || precondition != Precondition::None {
+        call.demand(|| Verb::Read.on(Names::One(key.clone()))).await?;
+    }
     let caller = call.changes().await?;
     let delete = Delete { key: key.clone(), precondition, return_previous };
     Ok(body::deleted(&key, &app::delete(&call.edge, caller, delete).await?, return_previous))

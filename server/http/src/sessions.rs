@@ -168,6 +168,7 @@ pub async fn hold(mut call: Call) -> Answer {
 pub async fn close(mut call: Call) -> Answer {
     let id = id(&call)?;
     let caller = call.changes().await?;
+    call.pass.count_closing(&call.edge, id).await?;
     let is_foreign = call.edge.is_anothers(&call.pass.principal, id);
     let answer = app::close(&call.edge, caller, id).await.map(|Done { revision, replayed, outcome }| {
         let sight = call.pass.sight();

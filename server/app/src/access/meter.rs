@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coracle_store::Principal;
+use coracle_store::access::Use;
+use coracle_store::{Principal, SessionId};
 use tokio::time::Instant;
 
-use super::{Pass, reached};
+use super::{Pass, Want, reached};
 use crate::{App, Fault};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -69,17 +70,16 @@ impl Drop for Place {
 }
 
 impl Pass {
-    /// Count a request. Those of one second may come at once. What `frees` something is always taken, and not counted.
+    /// Count the request, once. Those of one second may come at once. What `frees` something is always taken, and not counted.
     ///
     /// # Errors
     /// `rate_limited`.
     pub fn count_request(&self, app: &App, frees: impl FnOnce() -> bool) -> Result<(), Fault> {
-        let Some(rate) = self.known.as_ref().and_then(|known| known.granted().rights.limits.rate) else {
+        let Some(known) = &self.known else { return Ok(()) };
+        let mut granted = known.granted();
+        let Some(rate) = granted.rights.limits.rate.filter(|_| !granted.is_counted && !frees()) else {
             return Ok(());
         };
-        if frees() {
-            return Ok(());
-        }
         let (now, each) = (Instant::now(), SECOND / u32::try_from(rate).unwrap_or(u32::MAX).max(1));
         app.gate.meters.with(&self.principal, |meter| {
             let until = meter.paid_until.map_or(now, |until| until.max(now)) + each;
@@ -87,8 +87,24 @@ impl Pass {
                 return Err(reached("rate", rate));
             }
             meter.paid_until = Some(until);
+            granted.is_counted = true;
             Ok(())
         })
+    }
+
+    /// Count the request to close a session, unless there is one that it may close.
+    ///
+    /// # Errors
+    /// `rate_limited`, or nobody could be asked.
+    pub async fn count_closing(&self, app: &App, session: SessionId) -> Result<(), Fault> {
+        let frees = || self.another().grant(app, Want::Session(session, Use::Close)).is_none();
+        if frees() || self.count_request(app, || false).is_ok() {
+            return Ok(());
+        }
+        // It may have just been opened at another node.
+        Box::pin(self.confirm(app)).await?;
+        let frees = frees();
+        self.count_request(app, || frees)
     }
 
     /// Count the call as a stream or a wait, once, for as long as this pass lives.

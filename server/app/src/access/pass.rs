@@ -32,6 +32,8 @@ pub(super) struct Granted {
     pub rights: Arc<Rights>,
     wants: Vec<Want>,
     pub place: Option<Place>,
+    /// Against the rate of its principal.
+    pub is_counted: bool,
 }
 
 /// What a call asks of its pass.
@@ -86,7 +88,7 @@ impl Pass {
         expires: Option<Timestamp>,
         rights: Arc<Rights>,
     ) -> Self {
-        let granted = Mutex::new(Granted { rights, wants: Vec::new(), place: None });
+        let granted = Mutex::new(Granted { rights, wants: Vec::new(), place: None, is_counted: false });
         Self { principal, known: Some(Arc::new(Known { basis, expires, granted })) }
     }
 

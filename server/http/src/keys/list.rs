@@ -99,6 +99,9 @@ async fn delete(mut call: Call) -> Answer {
     if keys.are_all() && !all {
         return Err(bad_query("all", "to delete every key say all=true"));
     }
+    for verb in [Verb::Write, Verb::Read] {
+        call.demand(|| verb.on(keys.names())).await?;
+    }
     let caller = call.changes().await?;
     let done = app::delete_range(&call.edge, caller, keys).await?;
     let body = coracle_api::Deleted { deleted: done.outcome, revision: done.revision.0, previous: None };

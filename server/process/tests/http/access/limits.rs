@@ -135,3 +135,26 @@ async fn dead_letters_count_for_the_queue_that_they_died_in() {
         .await;
     worker.gets("limit_reached", "POST /v1/queues/jobs/messages", &value).await;
 }
+
+/// They went into the log without any bound.
+#[tokio::test(flavor = "multi_thread")]
+async fn deletes_that_are_refused_are_counted_and_each_once() {
+    let (_running, admin) = closed().await;
+    let role = json!({ "allow": ["write kv/blind"], "limits": { "rate": 1 } });
+    admin.may("PUT /v1/auth/roles/r", &role.to_string()).await;
+    let foreign = format!("DELETE /v1/sessions/{}", admin.session("ttl=1h").await);
+    for (n, (line, status)) in [
+        ("DELETE /v1/kv?prefix=y", 403),
+        ("DELETE /v1/kv/blind?return=previous", 403),
+        ("GET /v1/kv/blind", 403),
+        (&foreign, 404),
+        ("DELETE /v1/sessions/00000000000000ab", 404),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let who = admin.token(&n.to_string(), json!({ "roles": ["r"] })).await;
+        assert_eq!(who.call(line, "").await.status, status, "{line}");
+        eventually(line, async || who.call(line, "").await.status == 429).await;
+    }
+}
