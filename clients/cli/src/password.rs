@@ -10,12 +10,14 @@ use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, 
 
 use crate::exit::{Failure, INTERRUPTED};
 use crate::input::STANDARD;
+use crate::proof;
 
 /// More than [`Secret::read`] takes.
 const LINE_BYTES: usize = 32 * 1024;
 
 /// The password in a file, or in the next line of standard input.
 pub fn read(file: &Path) -> Result<Secret, Failure> {
+    proof::check_is_no_token(file)?;
     let password = match file == Path::new(STANDARD) {
         true if io::stdin().is_terminal() => return ask("Password", "a file"),
         true => line().and_then(|line| Secret::read(&line[..])),

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use coracle_client::api::auth::{Secret, TOKEN_PREFIX};
+use coracle_client::api::auth::{Secret, TOKEN_PREFIX, is_misplaced};
 use coracle_client::api::{Code, Problem};
 use coracle_client::{Builder, quote};
 
@@ -59,6 +59,16 @@ fn variable(name: &str) -> Option<OsString> {
 pub fn text(name: &str) -> Result<Option<String>, Failure> {
     let text = variable(name).map(OsString::into_string).transpose();
     text.map_err(|_| Failure::Usage(format!("{name} is not UTF-8")))
+}
+
+/// Messages repeat the name of a file.
+pub fn check_is_no_token(file: &Path) -> Result<(), Failure> {
+    if is_misplaced(&file.to_string_lossy()) {
+        return Err(Failure::Usage(format!(
+            "a token stands where the name of a file should: write it into a file, or say who you are by {TOKEN}"
+        )));
+    }
+    Ok(())
 }
 
 /// Whether a file cannot be read a second time, by us or by a command that we run.
@@ -123,11 +133,7 @@ impl Flags {
 
 impl Proof {
     fn of_file(file: &Path) -> Result<Self, Failure> {
-        if coracle_client::api::auth::is_misplaced(&file.to_string_lossy()) {
-            return Err(Failure::Usage(format!(
-                "a token stands where its file should: the token itself goes into {TOKEN}"
-            )));
-        }
+        check_is_no_token(file)?;
         if !is_fleeting(file) {
             return Ok(Self::TokenFile(file.to_owned()));
         }

@@ -11,6 +11,7 @@ use coracle_client::{Error, draw_token};
 use crate::cert::file::{self, Access};
 use crate::exit::Failure;
 use crate::input::STANDARD;
+use crate::proof;
 
 pub struct TokenFile<'a> {
     pub token: Secret,
@@ -24,6 +25,7 @@ impl<'a> TokenFile<'a> {
         if path == Path::new(STANDARD) {
             return Err(Failure::Usage("the token needs a file here, not standard output".into()));
         }
+        proof::check_is_no_token(path)?;
         file::vacant([&path.to_owned()], "name another file")?;
         let token = draw_token();
         file::write(path, &format!("{}\n", token.0), Access::Owner, false)?;
