@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use coracle_tests::cluster::Cluster;
-use coracle_tests::http::Http;
+use coracle_tests::http::{Call, Http};
 use coracle_tests::node::Node;
 use coracle_tests::small_disk::SmallDisk;
 use coracle_tests::wait;
@@ -91,6 +91,27 @@ async fn deleting_makes_room_on_a_disk_full_of_own_data() {
         .await;
         takes_writes(&http).await;
     }
+}
+
+/// The entry that judges a change of members was refused for want of room: just when a larger disk was to join.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_cluster_with_a_full_disk_takes_a_member() {
+    const ADMIN: &str = "cor_0123456789012345678901234567890123456789012";
+    let mut cluster = Cluster::prepare(1);
+    let Some(_disk) = SmallDisk::in_memory(cluster.nodes[0].data(), 48) else { return };
+    cluster.nodes[0].add(&SMALL);
+    cluster.nodes[0].restart().await;
+    let http = cluster.nodes[0].http().clone();
+    let by_admin = |call: Call| call.header("Authorization", &format!("Bearer {ADMIN}"));
+    http.post("/v1/auth/init", format!(r#"{{"token":"{ADMIN}"}}"#)).expect(201).await;
+    wait::until("the disk is full", Duration::from_secs(90), || async {
+        while by_admin(http.post("/v1/kv/more/", vec![7; 100_000])).send().await?.status == 201 {}
+        anyhow::ensure!(http.get("/readyz?verbose").send().await?.text().contains("[-]space failed"));
+        Ok(())
+    })
+    .await;
+    let member = r#"{"name":"n9","peer":"127.0.0.1:9","client_url":"http://127.0.0.1:9"}"#;
+    by_admin(http.post("/v1/members", member)).expect(201).await;
 }
 
 /// Two segments of the log, of 64 MiB each, used to have no room here: the node never got ready.
