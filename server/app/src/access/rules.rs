@@ -8,8 +8,11 @@ use std::fmt::Write as _;
 use coracle_api::name::{fold, fold_prefix};
 use coracle_recipes::{self as recipes, queue, topic};
 use coracle_store::access::{Names, Need, Rule, Verb, Verbs};
-use coracle_store::{Family, Key};
+use coracle_store::{Family, Key, Principal};
 
+/// In `kv/a to kv/b` the second is meant as the family. Read as a key, it would allow far more.
+const AGAIN: &str = "kv/";
+const AS_KEY: &str = "kv%2F";
 const VERBS: [&str; 6] = ["read", "write", "break", "purge", "configure", "admin"];
 /// Bytes of a rule.
 pub const RULE_BYTES: usize = 4_096;
@@ -81,10 +84,21 @@ fn names_of(text: &str, end: Option<&str>) -> Result<Names, String> {
         None if family == recipes::v2::FAMILY => {
             Err(format!("a path of v2 is allowed with all below it: v2/{name}/*"))
         }
+        None if family == Family::SESSION
+            && !Principal(String::from_utf8_lossy(first.name()).into()).is_known() =>
+        {
+            Err(format!("sessions are named by their owner: sessions/user:{name} or sessions/token:{name}"))
+        }
+        None if family == recipes::rights::SUBSCRIPTIONS && !first.name().contains(&b'/') => {
+            Err(format!("subscriptions are named behind their topic: subscriptions/{name}/*"))
+        }
         None => Ok(Names::One(first)),
         Some(_) if is_prefix || family != Family::KV => {
             Err("only keys have ranges: kv/FIRST to END".to_owned())
         }
+        Some(end) if end.starts_with(AGAIN) => Err(format!(
+            "the end of a range has no {AGAIN} before it; a key that begins so is written {AS_KEY}"
+        )),
         Some("*") => Ok(Names::Range(first, None)),
         Some(end) => match key(family, end, false)? {
             end if end <= first => Err("the end of the range is not behind its first key".to_owned()),
@@ -129,7 +143,11 @@ pub fn text(rule: &Rule) -> String {
         Names::Prefix(_) => format!("{word}/{first}*"),
         Names::Range(start, end) if *end == Key::after_prefix(start.as_bytes()) => format!("{word}/{first}*"),
         Names::Range(_, None) if first.is_empty() => format!("{word}/*"),
-        Names::Range(_, end) => format!("{word}/{first} to {}", end.as_ref().map_or("*".to_owned(), escaped)),
+        Names::Range(_, None) => format!("{word}/{first} to *"),
+        Names::Range(_, Some(end)) => match escaped(end) {
+            end if end.starts_with(AGAIN) => format!("{word}/{first} to {}", end.replacen(AGAIN, AS_KEY, 1)),
+            end => format!("{word}/{first} to {end}"),
+        },
     };
     format!("{} {names}", verbs.join(","))
 }
