@@ -1,6 +1,7 @@
 //! An index over the keys of access: who is known, by what, and with which rights. Says nothing that the keys do not say.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use super::tally::Tallies;
@@ -26,6 +27,12 @@ struct Holder {
     roles: Vec<Box<str>>,
     password: Option<Password>,
     expires: Option<Timestamp>,
+}
+
+/// What all have in common who have the same roles.
+#[derive(Default)]
+struct Alike {
+    holders: usize,
     /// Worked out when they are first asked for. They are others, by their address, once anything of them has changed.
     rights: OnceLock<Arc<Rights>>,
 }
@@ -34,7 +41,10 @@ struct Holder {
 pub struct Policy {
     is_closed: bool,
     roles: BTreeMap<Box<str>, Role>,
+    /// The roles of administrators.
+    ruling: BTreeSet<Box<str>>,
     holders: BTreeMap<Principal, Holder>,
+    alike: BTreeMap<Vec<Box<str>>, Alike>,
     bearers: BTreeMap<Digest, Bearer>,
     tallies: Tallies,
     all: Arc<Rights>,
@@ -45,7 +55,9 @@ impl Default for Policy {
         Self {
             is_closed: false,
             roles: BTreeMap::new(),
+            ruling: BTreeSet::new(),
             holders: BTreeMap::new(),
+            alike: BTreeMap::new(),
             bearers: BTreeMap::new(),
             tallies: Tallies::default(),
             all: Arc::new(Rights::all()),
@@ -110,11 +122,11 @@ impl Policy {
         }
         let holder = self.holders.get(who).filter(|it| it.expires.is_none_or(|end| now < end))?;
         let rights = || Rights::of(&self.roles_of(who).map(|(_, role)| role).collect::<Vec<_>>());
-        Some(holder.rights.get_or_init(|| Arc::new(rights())))
+        Some(self.alike.get(&holder.roles)?.rights.get_or_init(|| Arc::new(rights())))
     }
 
     pub(super) fn is_admin(&self, who: &Principal) -> bool {
-        self.roles_of(who).any(|(_, role)| role.is_admin())
+        self.holders.get(who).is_some_and(|it| it.roles.iter().any(|role| self.ruling.contains(role)))
     }
 
     /// Whether an administrator has a password, or a token that does not expire.
@@ -178,12 +190,7 @@ impl Policy {
             Kind::Closed => self.is_closed = value.is_some(),
             Kind::Role => return self.set_role(name, value.map(decoded), keys),
             Kind::User => {
-                let holder = |User { roles, password }| Holder {
-                    roles,
-                    password,
-                    expires: None,
-                    rights: OnceLock::new(),
-                };
+                let holder = |User { roles, password }| Holder { roles, password, expires: None };
                 self.set_holder(Principal::user(name), value.map(decoded).map(holder));
             }
             Kind::Token | Kind::Login => {
@@ -198,12 +205,15 @@ impl Policy {
 
     fn set_role(&mut self, name: &str, role: Option<Role>, keys: &Keys) -> bool {
         let counts_others = self.tallies.set(name, role.as_ref(), keys);
+        self.ruling.remove(name);
+        self.ruling.extend(role.as_ref().is_some_and(Role::is_admin).then(|| name.into()));
         match role {
             Some(role) => self.roles.insert(name.into(), role),
             None => self.roles.remove(name),
         };
-        for holder in self.holders.values_mut().filter(|it| it.roles.iter().any(|role| **role == *name)) {
-            holder.rights.take();
+        for (_, alike) in self.alike.iter_mut().filter(|(roles, _)| roles.iter().any(|role| **role == *name))
+        {
+            alike.rights.take();
         }
         counts_others
     }
@@ -213,16 +223,24 @@ impl Policy {
         if let Some(Token { digest, user, roles, expires, .. }) = token {
             let principal = user.as_deref().map_or_else(|| Principal::token(name), Principal::user);
             self.bearers.insert(digest, Bearer { principal, expires, key: key.clone() });
-            holder =
-                user.is_none().then(|| Holder { roles, password: None, expires, rights: OnceLock::new() });
+            holder = user.is_none().then_some(Holder { roles, password: None, expires });
         }
         self.set_holder(Principal::token(name), holder);
     }
 
     fn set_holder(&mut self, who: Principal, holder: Option<Holder>) {
-        match holder {
-            Some(holder) => self.holders.insert(who, holder),
+        let before = match holder {
+            Some(holder) => {
+                self.alike.entry(holder.roles.clone()).or_default().holders += 1;
+                self.holders.insert(who, holder)
+            }
             None => self.holders.remove(&who),
         };
+        if let Some(Entry::Occupied(mut alike)) = before.map(|it| self.alike.entry(it.roles)) {
+            alike.get_mut().holders -= 1;
+            if alike.get().holders == 0 {
+                alike.remove();
+            }
+        }
     }
 }
