@@ -21,6 +21,8 @@ pub struct Visitor {
     pub from: Option<IpAddr>,
     /// The users that its certificate names, in that order.
     users: Vec<Principal>,
+    /// Its certificate has a common name, which does not count.
+    has_idle_name: bool,
     /// Who it is in an open cluster, if it is none of them.
     stranger: Principal,
 }
@@ -32,7 +34,8 @@ impl Visitor {
         let names = names.iter().copied().chain(common.filter(|_| common_counts));
         // A name that is neither a host's nor an address has no kind of its own.
         let user = |name: &str| Principal::user(name.strip_prefix("coracle:user:").unwrap_or(name));
-        Self { from, users: names.map(user).collect(), stranger: Principal::stranger(common) }
+        let has_idle_name = common.is_some() && !common_counts;
+        Self { from, users: names.map(user).collect(), has_idle_name, stranger: Principal::stranger(common) }
     }
 
     /// The pass of somebody who has proven nothing.
@@ -172,10 +175,14 @@ fn why_not(visitor: &Visitor, proof: &Proof) -> Fault {
         Proof::Token(_) => stranger("the token is unknown, has expired or was revoked"),
         Proof::Password(..) => super::password::wrong(),
         Proof::Other => stranger("Authorization is `Bearer` with a token that begins with cor_, or `Basic`"),
-        Proof::Nothing if visitor.users.is_empty() => super::denied(&coracle_store::access::Denial::Stranger),
+        Proof::Nothing if visitor.users.is_empty() && !visitor.has_idle_name => {
+            super::denied(&coracle_store::access::Denial::Stranger)
+        }
         Proof::Nothing => {
             let names: Vec<_> = visitor.users.iter().filter_map(Principal::user_name).collect();
-            stranger(format!("no user has a name of the client certificate names={names:?}"))
+            let hint =
+                if visitor.has_idle_name { "; its common name counts only with --tls-client-cn" } else { "" };
+            stranger(format!("no user has a name of the client certificate{hint} names={names:?}"))
         }
     }
 }

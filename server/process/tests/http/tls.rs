@@ -151,7 +151,7 @@ async fn in_a_closed_cluster_an_alternative_name_is_the_user_and_the_common_name
             ),
             (client("x", &[uri("spiffe://a/b")]), "\"user:spiffe://a/b\""),
             (client("x", &[uri("coracle:user:ann")]), "\"user:ann\""),
-            (client("ann", &[]), if common_counts { "\"user:ann\"" } else { "HTTP/1.1 401" }),
+            (client("ann", &[]), if common_counts { "\"user:ann\"" } else { "only with --tls-client-cn" }),
             (client("user:ann", &[]), "HTTP/1.1 401"),
             (client("cluster", &[]), "HTTP/1.1 401"),
             (client("x", &[SanType::IpAddress([127, 0, 0, 1].into())]), "HTTP/1.1 401"),
