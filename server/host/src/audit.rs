@@ -144,7 +144,8 @@ pub fn short(text: &str) -> String {
 }
 
 /// One may have been typed in the place of a name.
-fn without_tokens(line: &str) -> String {
+#[must_use]
+pub fn without_tokens(line: &str) -> String {
     let is_within = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_');
     let masked = |piece: &str| {
         let word = piece.trim_end_matches(|it| !is_within(it));

@@ -48,6 +48,7 @@ async fn no_secret_is_logged_said_stored_or_an_argument() {
         "c --token $(cat old) whoami",
         "c --token-file $(cat old) whoami",
         "admin token revoke $(cat old)",
+        "admin token revoke OLD --curl | sed s,OLD,$(cat old), | sh",
         "c init $(cat old)",
         "admin token new more --role admin --save $(cat old)",
         "c --user ann --password-file $(cat old) whoami",

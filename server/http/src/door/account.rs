@@ -86,7 +86,7 @@ impl Drop for Account {
         if let Some(path) = &self.path {
             tracing::debug!(
                 method = %self.method,
-                %path,
+                path = %coracle_host::audit::without_tokens(path),
                 status = self.status.map(|status| status.as_u16()),
                 code = self.problem.map(Code::as_str),
                 took = ?self.started.elapsed(),
