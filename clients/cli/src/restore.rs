@@ -192,6 +192,11 @@ fn warn(made: &Restored) {
     if let Some(warning) = &made.warning {
         say!("coracle: {warning}");
     }
+    if made.is_closed {
+        say!(
+            "coracle: the cluster is closed, with the tokens and passwords of then: revoke again what was revoked since. The secret of its peers is not restored: give all members the old one, or one from `coracle cert secret`"
+        );
+    }
     let ended = &made.cluster.ended;
     if ended.keys > 0 {
         say!(

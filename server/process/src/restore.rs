@@ -29,6 +29,8 @@ pub struct Restored {
     pub advanced: Vec<(String, i64, i64)>,
     /// The other counters.
     pub set_back: Vec<String>,
+    /// It has users and tokens, and turns strangers away.
+    pub is_closed: bool,
     /// Says so if the directory stays open to other users.
     pub warning: Option<String>,
 }
@@ -69,7 +71,9 @@ async fn make(
     // Founders that were given them in another order come to the same rows.
     advance.sort();
     let (mut advanced, mut set_back) = (Vec::<(String, _, _)>::new(), Vec::new());
+    let mut is_closed = false;
     let amend = |store: &mut Store| {
+        is_closed = store.policy().is_closed();
         set_back = counter::names(store.view(), "", None, usize::MAX);
         advanced = advance.iter().map(|(name, by)| add(store, name, *by)).collect::<Result<_, _>>()?;
         set_back.retain(|name| advanced.iter().all(|(other, ..)| other != name));
@@ -78,7 +82,7 @@ async fn make(
     let founding = Founding { epoch: epoch.map(Epoch), ..founding };
     let made = refound(source, data, founding, || Box::new(Recipes), amend).await;
     let cluster = made.map_err(|error| error.to_string())?;
-    Ok(Restored { cluster, advanced, set_back, warning: crate::modes::close(data) })
+    Ok(Restored { cluster, advanced, set_back, is_closed, warning: crate::modes::close(data) })
 }
 
 fn add(store: &mut Store, given: &str, delta: i64) -> Result<(String, i64, i64), String> {

@@ -221,3 +221,15 @@ async fn a_lost_token_is_replaced_from_the_disk() {
     eventually("it is done", || !request.exists()).await;
     is_closed_by(node, &third).await;
 }
+
+#[tokio::test]
+async fn a_restored_cluster_is_closed_with_the_tokens_of_its_backup_and_says_so() {
+    let mut scene = super::closed().await;
+    super::allow(&scene, "reader", &["read kv/*"]);
+    super::run(&scene, "admin kv put a b; admin snapshot save backup; admin token revoke reader");
+    scene.cluster.nodes[0].kill9();
+    let said = super::run(&scene, "rm -r n1; c snapshot restore backup --data n1 --name n1 2>&1");
+    assert!(said.contains("the cluster is closed") && said.contains("cert secret"), "{said}");
+    scene.cluster.nodes[0].restart().await;
+    super::prints(&scene, &[("fails c kv get a", "6\n…"), ("c --token-file reader kv get a -o raw", "b…")]);
+}
