@@ -202,3 +202,24 @@ async fn the_caller_decides_what_is_recorded_or_else_the_ratio() {
         assert_eq!(told.collect::<BTreeSet<_>>(), drawn, "and none of /readyz");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_secret_is_in_a_span() {
+    const TOKEN: &str = "cor_PLANTEDPLANTEDPLANTEDPLANTEDPLANTEDPLANTED1";
+    let collector = Collector::start(None).await;
+    let cluster = Cluster::start_with(1, &["--otlp", &collector.url, "--otlp-sample", "1"]).await;
+    let http = cluster.nodes[0].http();
+    let by_admin = |call: coracle_tests::http::Call| call.header("Authorization", &format!("Bearer {TOKEN}"));
+    http.post("/v1/auth/init", json!({ "token": TOKEN }).to_string()).expect(201).await;
+    by_admin(http.put("/v1/auth/users/ann", r#"{"password":"PLANTED"}"#)).expect(201).await;
+    http.post("/v1/auth/login", r#"{"user":"PLANTED","password":"PLANTED"}"#).expect(401).await;
+    by_admin(http.get(&format!("/v1/kv/a?token={TOKEN}"))).expect(400).await;
+    by_admin(http.delete(&format!("/v1/auth/tokens/{TOKEN}"))).expect(400).await;
+    let spans = wait::until("the last call is exported", PATIENCE, || async {
+        let spans = format!("{:?}", collector.seen().spans);
+        ensure!(spans.contains("/v1/auth/tokens/"));
+        Ok(spans)
+    })
+    .await;
+    assert!(spans.contains("/v1/auth/login") && !spans.contains("PLANTED"), "{spans}");
+}

@@ -12,7 +12,7 @@ use rustls::RootCertStore;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -87,6 +87,27 @@ async fn secure_with(
 async fn connect(address: SocketAddr, connector: &TlsConnector) -> std::io::Result<TlsStream<TcpStream>> {
     let tcp = TcpStream::connect(address).await?;
     connector.connect(ServerName::try_from("localhost").unwrap(), tcp).await
+}
+
+/// A node that asks for certificates, and two plain ports that lead to it: one shows none, the other that of the user `ann`.
+pub async fn behind_proxies(directory: &Path) -> (Running, [SocketAddr; 2]) {
+    let authority = Authority::new();
+    let running = secure_with(&authority, directory, ClientAuth::Optional, true).await;
+    let ((certificate, key), node) = (authority.sign("ann"), running.address);
+    let proxy = async |connector: TlsConnector| {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut near, _)) = listener.accept().await {
+                let mut far = connect(node, &connector).await.unwrap();
+                far.get_ref().0.set_nodelay(true).unwrap();
+                tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+            }
+        });
+        address
+    };
+    let nobody = proxy(authority.connector(None, &[])).await;
+    (running, [nobody, proxy(authority.connector(Some((&certificate, &key)), &[])).await])
 }
 
 /// One request over HTTP/1.1: the whole answer as text, empty if the server would not talk.

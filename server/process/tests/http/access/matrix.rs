@@ -194,6 +194,43 @@ async fn what_is_outside_of_a_rule_is_refused_alike_whether_it_is_there_or_not()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_user_may_the_same_by_whatever_it_is_known() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_running, addresses) = crate::tls::behind_proxies(directory.path()).await;
+    let [nobody, certified] = addresses.map(|address| Who { address, authorization: None });
+    let admin = nobody.close().await;
+    furnish(&admin, "b.x", PLANTED).await;
+    furnish(&admin, "aPLANTED", PLANTED).await;
+    admin.allow("team", &["admin */a.*"]).await;
+    admin.may("PUT /v1/auth/users/ann", r#"{"roles":["team"],"password":"p"}"#).await;
+    let login = nobody.may("POST /v1/auth/login", r#"{"user":"ann","password":"p"}"#).await;
+    for (kind, who) in [
+        ("certificate", certified),
+        ("password", super::identity::basic(&nobody, "ann", "p")),
+        ("login", nobody.bearing(login["token"].as_str().unwrap())),
+        ("token", admin.token("of-ann", json!({ "user": "ann" })).await),
+    ] {
+        furnish(&admin, &format!("a.{kind}"), "plain").await;
+        for (method, path, operation) in operations() {
+            let id = operation["operationId"].as_str().unwrap();
+            if is_in(PUBLIC, id) || is_in(FOR_THE_KNOWN, id) || is_in("auth.login auth.password", id) {
+                continue;
+            }
+            let has_object = verbs(&method, path, id).is_some();
+            for (name, may) in [(&*format!("a.{kind}"), has_object), ("b.x", false), ("a", false)] {
+                for request in requests(&method, path, operation, name) {
+                    let answer = ask(&who, &request).await;
+                    let is_right =
+                        if may { !matches!(answer.status, 401 | 403) } else { answer.status == 403 };
+                    assert!(is_right, "{kind}: {}: {} {}", request.0, answer.status, answer.text());
+                    check_discretion(&request.0, &answer);
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn within_a_rule_each_operation_needs_its_verb_and_no_other() {
     let (_running, admin) = closed().await;
     for name in ["b.PLANTED", "aPLANTED"] {
