@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
@@ -82,26 +82,32 @@ impl Access {
 
 /// Closes the cluster of these nodes, and enters it from now on with a role of [`RULES`] rules.
 pub async fn close(hosts: &[String]) -> Result<()> {
-    let (admin, bench) = (draw()?, draw()?);
     let mut allow: Vec<_> = (2..RULES).map(|team| format!("read,write kv/area-{team}/*")).collect();
     allow.extend(["read,write kv/watch/*", "admin */bench*"].map(String::from));
-    let mut connection = Connection::dial(&hosts[0]).await?;
-    for (method, path, body) in [
-        ("PUT", "roles/bench", json!({ "allow": allow })),
-        ("PUT", "tokens/bench", json!({ "roles": ["bench"], "token": bench })),
-        ("POST", "init", json!({ "token": admin })),
-    ] {
-        let body = body.to_string();
-        let request = Request {
-            method,
-            path: format_args!("/v1/auth/{path}"),
-            headers: format_args!("content-type: application/json\r\n"),
-            body: body.as_bytes(),
-        };
-        let status = connection.call(request).await?.status;
-        ensure!(status == 201, "{method} /v1/auth/{path} answers {status}");
-    }
-    Access::token(&bench)?.use_at(hosts);
+    let bench = add(&hosts[0], "bench", &json!({ "allow": allow })).await?;
+    make(&hosts[0], "POST", "init", &json!({ "token": draw()? })).await?;
+    bench.use_at(hosts);
+    Ok(())
+}
+
+/// A role and a token of this name, in a cluster that is still open.
+pub async fn add(host: &str, name: &str, role: &Value) -> Result<Access> {
+    let token = draw()?;
+    make(host, "PUT", &format!("roles/{name}"), role).await?;
+    make(host, "PUT", &format!("tokens/{name}"), &json!({ "roles": [name], "token": token })).await?;
+    Access::token(&token)
+}
+
+async fn make(host: &str, method: &'static str, path: &str, body: &Value) -> Result<()> {
+    let (mut connection, body) = (Connection::dial(host).await?, body.to_string());
+    let request = Request {
+        method,
+        path: format_args!("/v1/auth/{path}"),
+        headers: format_args!("content-type: application/json\r\n"),
+        body: body.as_bytes(),
+    };
+    let status = connection.call(request).await?.status;
+    ensure!(status == 201, "{method} /v1/auth/{path} answers {status}");
     Ok(())
 }
 

@@ -81,9 +81,12 @@ pub struct Extent {
 
 impl Connection {
     pub async fn dial(host: &str) -> Result<Self> {
+        Self::dial_with(host, Access::of(host)).await
+    }
+
+    pub async fn dial_with(host: &str, Access { authorization, tls }: Access) -> Result<Self> {
         let stream = TcpStream::connect(host).await.with_context(|| format!("connect to {host}"))?;
         stream.set_nodelay(true)?;
-        let Access { authorization, tls } = Access::of(host);
         let stream = match tls {
             Some(tls) => {
                 let name = stream.peer_addr()?.ip().into();

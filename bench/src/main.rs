@@ -7,6 +7,7 @@ mod compare;
 mod coracle;
 mod delivery;
 mod etcd;
+mod flood;
 mod gateway;
 mod grpc;
 mod http1;
@@ -67,6 +68,8 @@ enum Command {
     Tail(tail::Tail),
     /// Ten times the peak: what is still done, refused, and kept
     Overload(overload::Overload),
+    /// One principal at ten times its limit: what is left for the others
+    Flood(flood::Flood),
     /// Start a cluster of Coracle, keep it under a mixed load at half of its peak, and tell whether its memory is flat
     Steady(SteadyRun),
     /// Print records (JSON lines) as a Markdown table
@@ -272,6 +275,7 @@ async fn obey(command: Command) -> Result<()> {
         }
         Command::AsEtcd(options) => as_etcd::run(options).await,
         Command::Tail(options) => tail::run(options).await,
+        Command::Flood(options) => flood::run(options).await,
         Command::Overload(options) => overload::run(options).await,
         Command::Steady(run) => run_steadily(&run).await,
         Command::Table { file, into } => print_table(&file, into.as_deref()),

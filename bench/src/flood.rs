@@ -1,0 +1,104 @@
+//! A flood: one principal sends several times its limit and does not back off. What is left for the others?
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use serde_json::json;
+use tokio::time::{Instant, interval};
+
+use crate::access::{self, Access};
+use crate::coracle::Coracle;
+use crate::http1::{Connection, Request};
+use crate::load::{self, Plan};
+use crate::processes::ToF64;
+use crate::table::grouped;
+use crate::workload::{Shape, Workload};
+use crate::{ProgramOptions, ServiceName, Sizes};
+
+#[derive(Args)]
+pub struct Flood {
+    /// The limit of who floods, in requests a second
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    limit: u32,
+    /// What it sends, as a multiple of that
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    times: u32,
+    /// Neighbouring pairs of measurements, without the flood and with it
+    #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u16).range(1..))]
+    pairs: u16,
+    #[command(flatten)]
+    sizes: Sizes,
+    #[command(flatten)]
+    programs: ProgramOptions,
+}
+
+const CLIENTS: usize = 64;
+/// Of who floods: enough to keep its pace while some of them wait for the log.
+const CONNECTIONS: u32 = 16;
+const WARMUP: Duration = Duration::from_millis(500);
+const WINDOW: Duration = Duration::from_secs(2);
+
+pub async fn run(options: Flood) -> Result<()> {
+    let directory = options.programs.directory()?;
+    let program = options.programs.program(ServiceName::Coracle, &[])?;
+    let cluster = program.start(options.programs.nodes, directory.path()).await?;
+    let hosts = cluster.hosts();
+    let role = json!({ "allow": ["read,write kv/flood"], "limits": { "rate": options.limit } });
+    let greedy = access::add(&hosts[0], "greedy", &role).await?;
+    access::close(&hosts).await?;
+
+    let (keys, value_bytes) = (options.sizes.keys, options.sizes.value_size);
+    let shape = Shape { clients: CLIENTS, keys, value_bytes, sessions: 1 };
+    let others = async || {
+        let plan = Plan { workload: Workload::Put, shape, warmup: WARMUP, window: WINDOW, rate: None };
+        let tally = load::offer(&Coracle::new(&hosts, shape), plan, || {}).await?;
+        anyhow::Ok(tally.latencies.len().to_f64() / tally.window.as_secs_f64())
+    };
+    let pause = Duration::from_secs(CONNECTIONS.into()) / (options.limit * options.times);
+    let mut shares = Vec::new();
+    for _ in 0..options.pairs {
+        let alone = others().await?;
+        let (answers, began) = (Answers::default(), Instant::now());
+        let senders = (0..CONNECTIONS).map(|_| send(&hosts[0], &greedy, pause, &answers));
+        let beside = tokio::select! {
+            beside = others() => beside?,
+            failed = futures::future::try_join_all(senders) => return failed.map(drop),
+        };
+        let rate = |count: &Cell<u64>| grouped(count.get().to_f64() / began.elapsed().as_secs_f64());
+        let (taken, refused) = (rate(&answers.taken), rate(&answers.refused));
+        println!(
+            "{}/s alone, {}/s beside {taken}/s taken and {refused}/s refused",
+            grouped(alone),
+            grouped(beside)
+        );
+        shares.push(100.0 * beside / alone);
+    }
+    shares.sort_by(f64::total_cmp);
+    let [least, median, most] = [0, shares.len() / 2, shares.len() - 1].map(|place| shares[place]);
+    println!("the others keep {median:.0} % of their puts ({least:.0} … {most:.0}; must: 80 %)");
+    Ok(())
+}
+
+#[derive(Default)]
+struct Answers {
+    taken: Cell<u64>,
+    refused: Cell<u64>,
+}
+
+/// Puts until it is dropped, and catches up when it is late.
+async fn send(host: &str, access: &Access, pause: Duration, answers: &Answers) -> Result<()> {
+    let (mut connection, mut turn) = (Connection::dial_with(host, access.clone()).await?, interval(pause));
+    loop {
+        turn.tick().await;
+        let (path, headers) = (format_args!("/v1/kv/flood"), format_args!(""));
+        let count = match connection.call(Request { method: "PUT", path, headers, body: b"v" }).await?.status
+        {
+            200 | 201 => &answers.taken,
+            429 => &answers.refused,
+            status => bail!("a put of who floods answers {status}"),
+        };
+        count.update(|count| count + 1);
+    }
+}
