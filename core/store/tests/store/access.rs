@@ -1,5 +1,7 @@
 //! Rights and tallies beside a model that asks each rule about each name.
 
+use std::sync::Arc;
+
 use coracle_store::access::{
     Change, Denial, Kind, LOGINS, Limits, Names, Password, Rights, Role, Rule, User, Verb,
 };
@@ -130,6 +132,8 @@ proptest! {
             let expected = each.all(|key| roles.iter().any(|role| allows(role, verb, key)));
             prop_assert_eq!(rights.allow(&verb.on(names.clone())), expected, "{:?} {:?}", verb, names);
         }
+        let may = |verb, key| roles.iter().any(|role| allows(role, verb, key));
+        prop_assert_eq!(rights.writes_blindly(), universe.iter().any(|key| may(Verb::Write, key) && !may(Verb::Read, key)));
     }
 
     #[test]
@@ -168,6 +172,24 @@ proptest! {
             }
         }
     }
+}
+
+/// Each had a copy, of up to megabytes.
+#[test]
+fn who_have_the_same_roles_share_their_rights_until_the_last_has_gone() {
+    let mut store = closed(Level::NEWEST).0;
+    let mut change = |change| {
+        apply(&mut store, Principal::cluster(), Action::Access(vec![change])).unwrap();
+        ["ann", "bob"].map(|name| store.policy().rights(&Principal::user(name), store.now()).cloned())
+    };
+    let [Some(ann), Some(bob)] = change(user("bob", &["0", "1"], None)) else { panic!("both are known") };
+    assert!(Arc::ptr_eq(&ann, &bob));
+    assert!(
+        matches!(change(Change::Remove(Kind::User, "ann".into())), [None, Some(it)] if Arc::ptr_eq(&it, &bob))
+    );
+    drop(bob);
+    change(user("bob", &["0"], None));
+    assert_eq!(Arc::strong_count(&ann), 1);
 }
 
 #[test]
