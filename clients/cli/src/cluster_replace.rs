@@ -141,7 +141,9 @@ async fn watch(
                     return Ok(None);
                 }
                 None if told.is_empty() && since.elapsed() < WAITING => String::new(),
-                None => format!("type this on the new machine:\n  {line}"),
+                None => format!(
+                    "type this on the new machine:\n  {line}\nif the others have a peer secret or certificates, give it the same flags for them"
+                ),
             },
             Err(error) if code_of(&error) == UNAVAILABLE => format!("asking again: {error}"),
             Err(error) => return Err(error.into()),
