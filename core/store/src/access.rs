@@ -19,7 +19,7 @@ use crate::record::{Cause, Event};
 
 pub use change::{Change, LOGINS};
 pub use judge::{Judge, Use};
-pub use policy::{Bearer, NEVER, Policy};
+pub use policy::{Bearer, Edition, NEVER, Policy};
 pub use rights::Rights;
 pub use rule::{Names, Need, Rule, Verb, Verbs};
 

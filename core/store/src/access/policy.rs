@@ -27,6 +27,8 @@ struct Holder {
     roles: Vec<Box<str>>,
     password: Option<Password>,
     expires: Option<Timestamp>,
+    /// Those of all that are [`Alike`], at hand.
+    rights: OnceLock<Arc<Rights>>,
 }
 
 /// What all have in common who have the same roles.
@@ -37,8 +39,19 @@ struct Alike {
     rights: OnceLock<Arc<Rights>>,
 }
 
+/// One state of a [`Policy`]: what was found in it is so for as long as the policy has an equal one.
+#[derive(Debug, Clone, Default)]
+pub struct Edition(Arc<()>);
+
+impl PartialEq for Edition {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
 /// See the module.
 pub struct Policy {
+    edition: Edition,
     is_closed: bool,
     roles: BTreeMap<Box<str>, Role>,
     /// The roles of administrators.
@@ -53,6 +66,7 @@ pub struct Policy {
 impl Default for Policy {
     fn default() -> Self {
         Self {
+            edition: Edition::default(),
             is_closed: false,
             roles: BTreeMap::new(),
             ruling: BTreeSet::new(),
@@ -66,6 +80,11 @@ impl Default for Policy {
 }
 
 impl Policy {
+    #[must_use]
+    pub fn edition(&self) -> &Edition {
+        &self.edition
+    }
+
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.is_closed
@@ -122,7 +141,8 @@ impl Policy {
         }
         let holder = self.holders.get(who).filter(|it| it.expires.is_none_or(|end| now < end))?;
         let rights = || Rights::of(&self.roles_of(who).map(|(_, role)| role).collect::<Vec<_>>());
-        Some(self.alike.get(&holder.roles)?.rights.get_or_init(|| Arc::new(rights())))
+        let shared = || self.alike[&holder.roles].rights.get_or_init(|| Arc::new(rights())).clone();
+        Some(holder.rights.get_or_init(shared))
     }
 
     pub(super) fn is_admin(&self, who: &Principal) -> bool {
@@ -186,11 +206,17 @@ impl Policy {
     fn take(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>, keys: &Keys) -> bool {
         let Some((kind, name)) = Kind::of(key) else { return false };
         let value = record.map(|record| &*record.value);
+        self.edition = Edition::default();
         match kind {
             Kind::Closed => self.is_closed = value.is_some(),
             Kind::Role => return self.set_role(name, value.map(decoded), keys),
             Kind::User => {
-                let holder = |User { roles, password }| Holder { roles, password, expires: None };
+                let holder = |User { roles, password }| Holder {
+                    roles,
+                    password,
+                    expires: None,
+                    rights: OnceLock::new(),
+                };
                 self.set_holder(Principal::user(name), value.map(decoded).map(holder));
             }
             Kind::Token | Kind::Login => {
@@ -211,9 +237,11 @@ impl Policy {
             Some(role) => self.roles.insert(name.into(), role),
             None => self.roles.remove(name),
         };
-        for (_, alike) in self.alike.iter_mut().filter(|(roles, _)| roles.iter().any(|role| **role == *name))
-        {
-            alike.rights.take();
+        let has_it = |roles: &[Box<str>]| roles.iter().any(|role| **role == *name);
+        let shared = self.alike.iter_mut().filter(|(roles, _)| has_it(roles)).map(|(_, it)| &mut it.rights);
+        let at_hand = self.holders.values_mut().filter(|it| has_it(&it.roles)).map(|it| &mut it.rights);
+        for rights in shared.chain(at_hand) {
+            rights.take();
         }
         counts_others
     }
@@ -223,7 +251,8 @@ impl Policy {
         if let Some(Token { digest, user, roles, expires, .. }) = token {
             let principal = user.as_deref().map_or_else(|| Principal::token(name), Principal::user);
             self.bearers.insert(digest, Bearer { principal, expires, key: key.clone() });
-            holder = user.is_none().then_some(Holder { roles, password: None, expires });
+            holder =
+                user.is_none().then(|| Holder { roles, password: None, expires, rights: OnceLock::new() });
         }
         self.set_holder(Principal::token(name), holder);
     }

@@ -77,7 +77,8 @@ impl Pass {
     pub fn count_request(&self, app: &App, frees: impl FnOnce() -> bool) -> Result<(), Fault> {
         let Some(known) = &self.known else { return Ok(()) };
         let mut granted = known.granted();
-        let Some(rate) = granted.rights.limits.rate.filter(|_| !granted.is_counted && !frees()) else {
+        let Some(rate) = granted.standing.rights.limits.rate.filter(|_| !granted.is_counted && !frees())
+        else {
             return Ok(());
         };
         let (now, each) = (Instant::now(), SECOND / u32::try_from(rate).unwrap_or(u32::MAX).max(1));
@@ -114,7 +115,7 @@ impl Pass {
     pub fn count(&self, app: &App, counted: Counted) -> Result<(), Fault> {
         let Some(known) = &self.known else { return Ok(()) };
         let mut granted = known.granted();
-        let limits = granted.rights.limits;
+        let limits = granted.standing.rights.limits;
         let (word, most) = match counted {
             Counted::Stream => ("streams", limits.streams),
             Counted::Wait => ("waits", limits.waits),

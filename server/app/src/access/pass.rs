@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coracle_raft::world;
-use coracle_store::access::{Basis, Denial, NEVER, Need, Rights, Use};
+use coracle_store::access::{Basis, Denial, Edition, NEVER, Need, Rights, Use};
 use coracle_store::{Principal, Refusal, Session, SessionId, Store, Timestamp, session};
 use tokio::time::Instant;
 
@@ -23,14 +23,24 @@ pub struct Pass {
 pub(super) struct Known {
     /// The pass ends with it. `None` is the certificate of the connection.
     pub basis: Option<Basis>,
-    pub expires: Option<Timestamp>,
     granted: Mutex<Granted>,
+}
+
+/// What the policy says of a principal that is proven.
+#[derive(Clone)]
+pub(super) struct Standing {
+    pub rights: Arc<Rights>,
+    /// When the proof ends by itself.
+    pub expires: Option<Timestamp>,
+    edition: Edition,
 }
 
 pub(super) struct Granted {
     /// By which the wants were last judged.
-    pub rights: Arc<Rights>,
-    wants: Vec<Want>,
+    pub standing: Standing,
+    /// Most calls have one, which needs no memory of its own.
+    first: Option<Want>,
+    more: Vec<Want>,
     pub place: Option<Place>,
     /// Against the rate of its principal.
     pub is_counted: bool,
@@ -55,19 +65,32 @@ impl Known {
     }
 }
 
-/// The rights of a principal for as long as it is proven, and when that ends by itself.
-fn proven<'a>(
-    store: &'a Store,
-    who: &Principal,
-    basis: Option<&Basis>,
-) -> Option<(&'a Arc<Rights>, Option<Timestamp>)> {
-    let policy = store.policy();
-    let expires =
-        Some(basis.map_or(Some(NEVER), |basis| policy.proves(basis, who))?).filter(|end| *end != NEVER);
-    if expires.is_some_and(|end| end <= world::wall().max(store.now())) {
-        return None;
+impl Granted {
+    fn add(&mut self, want: Want) {
+        match self.first {
+            None => self.first = Some(want),
+            Some(_) => self.more.push(want),
+        }
     }
-    Some((policy.rights(who, store.now())?, expires))
+
+    fn wants(&self) -> impl Iterator<Item = &Want> {
+        self.first.iter().chain(&self.more)
+    }
+}
+
+impl Standing {
+    fn of(store: &Store, who: &Principal, basis: Option<&Basis>) -> Option<Self> {
+        let policy = store.policy();
+        let expires =
+            Some(basis.map_or(Some(NEVER), |basis| policy.proves(basis, who))?).filter(|end| *end != NEVER);
+        let (rights, edition) = (policy.rights(who, store.now())?.clone(), policy.edition().clone());
+        Some(Self { rights, expires, edition }).filter(|it| it.holds(store))
+    }
+
+    fn holds(&self, store: &Store) -> bool {
+        self.edition == *store.policy().edition()
+            && self.expires.is_none_or(|end| world::wall().max(store.now()) < end)
+    }
 }
 
 impl Pass {
@@ -78,25 +101,20 @@ impl Pass {
     }
 
     pub(super) fn known(store: &Store, principal: Principal, basis: Option<Basis>) -> Option<Self> {
-        let (rights, expires) = proven(store, &principal, basis.as_ref())?;
-        Some(Self::with(principal, basis, expires, rights.clone()))
+        let standing = Standing::of(store, &principal, basis.as_ref())?;
+        Some(Self::with(principal, basis, standing))
     }
 
-    fn with(
-        principal: Principal,
-        basis: Option<Basis>,
-        expires: Option<Timestamp>,
-        rights: Arc<Rights>,
-    ) -> Self {
-        let granted = Mutex::new(Granted { rights, wants: Vec::new(), place: None, is_counted: false });
-        Self { principal, known: Some(Arc::new(Known { basis, expires, granted })) }
+    fn with(principal: Principal, basis: Option<Basis>, standing: Standing) -> Self {
+        let granted = Granted { standing, first: None, more: Vec::new(), place: None, is_counted: false };
+        Self { principal, known: Some(Arc::new(Known { basis, granted: Mutex::new(granted) })) }
     }
 
     /// Another pass of the same caller, which has been allowed nothing yet: for one of many things on one stream.
     #[must_use]
     pub fn another(&self) -> Self {
         let Some(known) = &self.known else { return self.clone() };
-        Self::with(self.principal.clone(), known.basis, known.expires, known.granted().rights.clone())
+        Self::with(self.principal.clone(), known.basis, known.granted().standing.clone())
     }
 
     /// Who asks the log by it.
@@ -105,7 +123,7 @@ impl Pass {
         let mut caller = Caller::new(self.principal.clone(), received, deadline);
         if let Some(known) = &self.known {
             caller.basis = known.basis;
-            caller.blind = Some(&known.granted().rights).filter(|it| it.writes_blindly()).cloned();
+            caller.blind = Some(&known.granted().standing.rights).filter(|it| it.writes_blindly()).cloned();
         }
         caller
     }
@@ -118,7 +136,10 @@ impl Pass {
     /// What it shows of things that have no name to ask for, as of its last check.
     #[must_use]
     pub fn sight(&self) -> Sight {
-        Sight::new(self.principal.clone(), self.known.as_ref().map(|known| known.granted().rights.clone()))
+        Sight::new(
+            self.principal.clone(),
+            self.known.as_ref().map(|known| known.granted().standing.rights.clone()),
+        )
     }
 
     /// Ask for something. From now on the pass is good only as long as it is allowed that.
@@ -130,7 +151,7 @@ impl Pass {
             return Ok(());
         };
         Box::pin(self.insist(app, known, &want)).await?;
-        known.granted().wants.push(want);
+        known.granted().add(want);
         Ok(())
     }
 
@@ -139,10 +160,10 @@ impl Pass {
     pub fn grant(&self, app: &App, want: Want) -> Option<Want> {
         let known = self.known.as_ref()?;
         let is_allowed = match &want {
-            Want::Right(need) => known.granted().rights.allow(need),
+            Want::Right(need) => known.granted().standing.rights.allow(need),
             // One that is not known here may have just been opened by another.
             Want::Session(id, how) => app.node.read(|store| {
-                let rights = &known.granted().rights;
+                let rights = &known.granted().standing.rights;
                 let judge = store.judge(&self.principal, rights);
                 rights.is_admin() || store.session(*id).is_some_and(|it| judge.uses(it, *how).is_ok())
             }),
@@ -150,14 +171,14 @@ impl Pass {
         if !is_allowed {
             return Some(want);
         }
-        known.granted().wants.push(want);
+        known.granted().add(want);
         None
     }
 
     /// The call keeps alive a session that it was allowed to use: the pass is good only as long as it may be renewed.
     pub(crate) fn keeps(&self, session: SessionId) {
         if let Some(known) = &self.known {
-            known.granted().wants.push(Want::Session(session, Use::Renew));
+            known.granted().add(Want::Session(session, Use::Renew));
         }
     }
 
@@ -165,7 +186,7 @@ impl Pass {
         // What is about to be refused frees nothing, and costs a round.
         self.count_request(app, || matches!(want, Want::Session(..)))?;
         self.confirm(app).await?;
-        let rights = known.granted().rights.clone();
+        let rights = known.granted().standing.rights.clone();
         app.node.read(|store| {
             // Of one that is only looked at, even that it was is its owner's business.
             if let Want::Session(id, Use::Look) = want
@@ -199,22 +220,23 @@ impl Pass {
                 return Ok(());
             }
             let known = self.known.as_ref().ok_or_else(|| denied(&Denial::Stranger))?;
-            let Some((rights, _)) = proven(store, &self.principal, known.basis.as_ref()) else {
-                let ended =
-                    stranger("the token, password or user of this call has expired or was taken away");
-                return if store.policy().is_closed() { Err(ended) } else { Ok(()) };
-            };
             let mut granted = known.granted();
-            if Arc::ptr_eq(rights, &granted.rights) {
-                // What another does with its session was not judged by these rights.
-                let is_foreign = |want: &&Want| {
-                    matches!(want, Want::Session(id, _) if store.session(*id).is_some_and(|it| it.owner != self.principal))
+            if !granted.standing.holds(store) {
+                let Some(standing) = Standing::of(store, &self.principal, known.basis.as_ref()) else {
+                    let ended = "the token, password or user of this call has expired or was taken away";
+                    return if store.policy().is_closed() { Err(stranger(ended)) } else { Ok(()) };
                 };
-                return granted.wants.iter().filter(is_foreign).try_for_each(|want| self.judge(store, rights, want));
+                if !Arc::ptr_eq(&standing.rights, &granted.standing.rights) {
+                    granted.wants().try_for_each(|want| self.judge(store, &standing.rights, want))?;
+                }
+                granted.standing = standing;
             }
-            granted.wants.iter().try_for_each(|want| self.judge(store, rights, want))?;
-            granted.rights = rights.clone();
-            Ok(())
+            // What another does with its session was not judged by these rights.
+            let is_foreign = |want: &&Want| {
+                matches!(want, Want::Session(id, _) if store.session(*id).is_some_and(|it| it.owner != self.principal))
+            };
+            let judged = |want| self.judge(store, &granted.standing.rights, want);
+            granted.wants().filter(is_foreign).try_for_each(judged)
         })
     }
 
@@ -224,7 +246,7 @@ impl Pass {
     /// A part of it is not allowed.
     pub fn check_etcd(&self, app: &App, transaction: &coracle_store::etcd::Transaction) -> Result<(), Fault> {
         self.check(app)?;
-        let Some(rights) = self.known.as_ref().map(|known| known.granted().rights.clone()) else {
+        let Some(rights) = self.known.as_ref().map(|known| known.granted().standing.rights.clone()) else {
             return Ok(());
         };
         app.node.read(|store| {

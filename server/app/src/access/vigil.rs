@@ -38,8 +38,12 @@ impl Vigil {
             return Poll::Pending;
         }
         self.changed = Some(Box::pin(self.app.node.access_changed()));
-        let left =
-            self.pass.known.as_ref().and_then(|known| known.expires).map(|end| end.since(world::wall()).0);
+        let left = self
+            .pass
+            .known
+            .as_ref()
+            .and_then(|known| known.granted().standing.expires)
+            .map(|end| end.since(world::wall()).0);
         let sleep = |left| Box::pin(tokio::time::sleep(Duration::from_millis(left).min(LONGEST_SLEEP)));
         self.expiry = left.filter(|left| *left > 0).map(sleep);
         Poll::Ready(())
