@@ -5,7 +5,7 @@ mod asked;
 use bytes::Bytes;
 use coracle_api::Code;
 use coracle_app::etcd::kv;
-use coracle_store::access::Verb;
+use coracle_store::access::{Names, Verb};
 use coracle_store::etcd::{Found, Keys, Step, Stepped, Transacted, Transaction};
 use coracle_store::{Key, Record, Revision};
 use futures::{Stream, stream};
@@ -77,6 +77,7 @@ async fn one(call: &Call, step: Step) -> Answer<ResponseOp> {
     if transaction.drains() {
         allowed(call, &transaction).await?;
     }
+    may_keep(call, &transaction).await?;
     let (done, revision) = kv::transact(&call.app, call.caller(), transaction, false).await.said()?;
     done.steps.first().map(|(_, stepped)| response(call.header(revision), stepped)).ok_or_else(odd)
 }
@@ -89,6 +90,20 @@ async fn allowed(call: &Call, transaction: &Transaction) -> Answer<()> {
     call.pass.count_request(&call.app, || false).said()?;
     Box::pin(call.pass.confirm(&call.app)).await.said()?;
     call.pass.check_etcd(&call.app, transaction).said()
+}
+
+/// A put that keeps the value or the lease tells whether its key is there.
+async fn may_keep(call: &Call, transaction: &Transaction) -> Answer<()> {
+    for step in transaction.then.iter().chain(&transaction.otherwise) {
+        match step {
+            Step::Put(put) if put.value.is_none() || put.keeps_lease => {
+                call.demand(|| Verb::Read.on(Names::One(put.key.clone()))).await.said()?;
+            }
+            Step::Nested(nested) => Box::pin(may_keep(call, nested)).await?,
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 fn odd() -> Status {
@@ -109,6 +124,7 @@ pub async fn txn(call: Call, request: TxnRequest) -> Answer<TxnResponse> {
     allowed(&call, &transaction).await?;
     if writes {
         writable(&request)?;
+        may_keep(&call, &transaction).await?;
         let (done, revision) = kv::transact(&call.app, call.caller(), transaction, false).await.said()?;
         return Ok(transacted(call.header(revision), &done));
     }

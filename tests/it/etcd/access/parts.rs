@@ -52,7 +52,7 @@ async fn one_foreign_part_refuses_a_transaction_wherever_it_stands() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_blind_delete_does_not_tell_whether_the_key_was_there() {
+async fn a_blind_writer_is_not_told_whether_a_key_is_there() {
     let node = Node::closed().await;
     let team = node.add("team", json!({"allow": ["read,write kv/in/*", "write kv/blind/*"]})).await;
     for (key, deleted) in [("blind/absent", json!("1")), ("in/absent", Value::Null)] {
@@ -61,6 +61,12 @@ async fn a_blind_delete_does_not_tell_whether_the_key_was_there() {
         let asked = nested(&["success"], "success", &json!({"request_delete_range": delete}));
         let inner = &v3(&team, "kv/txn", asked).await["responses"][0]["response_txn"];
         assert_eq!(inner["responses"][0]["response_delete_range"]["deleted"], deleted, "{inner}");
+    }
+    for keeps in ["ignore_value", "ignore_lease"] {
+        let put = json!({"key": b64("blind/absent"), keeps: true});
+        assert_eq!(refused(&team, "kv/put", put.clone(), 403).await, DENIED);
+        let asked = nested(&["failure"], "success", &json!({"request_put": put}));
+        assert_eq!(refused(&team, "kv/txn", asked, 403).await, DENIED);
     }
 }
 
