@@ -257,7 +257,7 @@ pub async fn change_password(
     [before, new]: [&Secret; 2],
 ) -> Result<Done<()>, Fault> {
     let (caller, before) = proven(app, visitor, user, before).await?;
-    let password = Change::Password(before, app.hash_password(new).await?);
+    let password = Change::Password(before, app.password_for(&fold(user), new).await?);
     change(app, caller.until(app.deadline()), vec![password]).await
 }
 

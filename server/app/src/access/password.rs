@@ -235,7 +235,7 @@ impl App {
     }
 
     /// What is stored of a new password.
-    pub(super) async fn hash_password(&self, password: &Secret) -> Result<Password, Fault> {
+    async fn hash_password(&self, password: &Secret) -> Result<Password, Fault> {
         if !(1..=PASSWORD_BYTES).contains(&password.0.len()) {
             return Err(Fault::new(
                 Code::InvalidArgument,

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use coracle_api::name::{fold, fold_prefix};
 use coracle_recipes::{self as recipes, queue, topic};
 use coracle_store::access::{Names, Need, Rule, Verb, Verbs};
-use coracle_store::{Family, Key, Principal};
+use coracle_store::{Family, Key};
 
 /// In `kv/a to kv/b` the second is meant as the family. Read as a key, it would allow far more.
 const AGAIN: &str = "kv/";
@@ -83,11 +83,6 @@ fn names_of(text: &str, end: Option<&str>) -> Result<Names, String> {
         None if name.is_empty() => Err(format!("all its names are written {word}/*")),
         None if family == recipes::v2::FAMILY => {
             Err(format!("a path of v2 is allowed with all below it: v2/{name}/*"))
-        }
-        None if family == Family::SESSION
-            && !Principal(String::from_utf8_lossy(first.name()).into()).is_known() =>
-        {
-            Err(format!("sessions are named by their owner: sessions/user:{name} or sessions/token:{name}"))
         }
         None if family == recipes::rights::SUBSCRIPTIONS && !first.name().contains(&b'/') => {
             Err(format!("subscriptions are named behind their topic: subscriptions/{name}/*"))

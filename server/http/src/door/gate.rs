@@ -47,7 +47,7 @@ pub fn enter(mut call: Call, way: &'static Way) -> (Handled, Option<Entered>) {
     }
 }
 
-/// Whether [`admit`] would say yes without asking anybody. If not, nothing has been counted.
+/// Whether [`admit`] would say yes without asking anybody. Ways that need more of it are all audited.
 fn is_let_in(call: &Call, way: &Way, pass: &Pass) -> bool {
     let is_granted = |want| pass.grant(&call.edge, want).is_none();
     pass.is_stranger()

@@ -42,7 +42,6 @@ fn a_mistake_is_named_and_never_read_as_something_else() {
         ("read kv/100%", "%25"),
         ("read kv/m to a", "not behind"),
         ("read kv/app/1 to kv/app/5", "no kv/ before it"),
-        ("read sessions/ci", "sessions/token:ci"),
         ("write subscriptions/orders", "subscriptions/orders/*"),
         ("read locks/a to b", "only keys"),
         ("read locks/%ff", "UTF-8"),

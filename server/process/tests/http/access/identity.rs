@@ -190,6 +190,7 @@ async fn the_same_password_set_again_ends_nothing() {
     let login = admin.may("POST /v1/auth/login", r#"{"user":"ann","password":"one"}"#).await;
     let ann = admin.bearing(login["token"].as_str().unwrap());
     set("one").await;
+    ann.may("PUT /v1/auth/password", r#"{"user":"ann","password":"one","new_password":"one"}"#).await;
     ann.may("GET /v1/auth/me", "").await;
     set("two").await;
     ann.gets("unauthenticated", "GET /v1/auth/me", "").await;
