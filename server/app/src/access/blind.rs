@@ -61,7 +61,7 @@ impl Blind<'_> {
         for (step, (_, stepped)) in branch.iter().zip(&mut done.steps) {
             match (step, stepped) {
                 (Step::Delete(Keys::One(key), _), Stepped::Delete(count, _)) if self.misses_key(key) => {
-                    *count = 1
+                    *count = 1;
                 }
                 (Step::Nested(asked), Stepped::Nested(done)) => self.etcd(asked, done),
                 _ => {}
