@@ -77,7 +77,7 @@ impl Pass {
     pub fn count_request(&self, app: &App, frees: impl FnOnce() -> bool) -> Result<(), Fault> {
         let Some(known) = &self.known else { return Ok(()) };
         let mut granted = known.granted();
-        let Some(rate) = granted.standing.rights.limits.rate.filter(|_| !granted.is_counted && !frees())
+        let Some(rate) = granted.footing.rights.limits.rate.filter(|_| !granted.is_counted && !frees())
         else {
             return Ok(());
         };
@@ -115,7 +115,7 @@ impl Pass {
     pub fn count(&self, app: &App, counted: Counted) -> Result<(), Fault> {
         let Some(known) = &self.known else { return Ok(()) };
         let mut granted = known.granted();
-        let limits = granted.standing.rights.limits;
+        let limits = granted.footing.rights.limits;
         let (word, most) = match counted {
             Counted::Stream => ("streams", limits.streams),
             Counted::Wait => ("waits", limits.waits),

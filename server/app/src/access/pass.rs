@@ -28,7 +28,7 @@ pub(super) struct Known {
 
 /// What the policy says of a principal that is proven.
 #[derive(Clone)]
-pub(super) struct Standing {
+pub(super) struct Footing {
     pub rights: Arc<Rights>,
     /// When the proof ends by itself.
     pub expires: Option<Timestamp>,
@@ -37,7 +37,7 @@ pub(super) struct Standing {
 
 pub(super) struct Granted {
     /// By which the wants were last judged.
-    pub standing: Standing,
+    pub footing: Footing,
     /// Most calls have one, which needs no memory of its own.
     first: Option<Want>,
     more: Vec<Want>,
@@ -78,7 +78,7 @@ impl Granted {
     }
 }
 
-impl Standing {
+impl Footing {
     fn of(store: &Store, who: &Principal, basis: Option<&Basis>) -> Option<Self> {
         let policy = store.policy();
         let expires =
@@ -101,12 +101,12 @@ impl Pass {
     }
 
     pub(super) fn known(store: &Store, principal: Principal, basis: Option<Basis>) -> Option<Self> {
-        let standing = Standing::of(store, &principal, basis.as_ref())?;
-        Some(Self::with(principal, basis, standing))
+        let footing = Footing::of(store, &principal, basis.as_ref())?;
+        Some(Self::with(principal, basis, footing))
     }
 
-    fn with(principal: Principal, basis: Option<Basis>, standing: Standing) -> Self {
-        let granted = Granted { standing, first: None, more: Vec::new(), place: None, is_counted: false };
+    fn with(principal: Principal, basis: Option<Basis>, footing: Footing) -> Self {
+        let granted = Granted { footing, first: None, more: Vec::new(), place: None, is_counted: false };
         Self { principal, known: Some(Arc::new(Known { basis, granted: Mutex::new(granted) })) }
     }
 
@@ -114,7 +114,7 @@ impl Pass {
     #[must_use]
     pub fn another(&self) -> Self {
         let Some(known) = &self.known else { return self.clone() };
-        Self::with(self.principal.clone(), known.basis, known.granted().standing.clone())
+        Self::with(self.principal.clone(), known.basis, known.granted().footing.clone())
     }
 
     /// Who asks the log by it.
@@ -123,7 +123,7 @@ impl Pass {
         let mut caller = Caller::new(self.principal.clone(), received, deadline);
         if let Some(known) = &self.known {
             caller.basis = known.basis;
-            caller.blind = Some(&known.granted().standing.rights).filter(|it| it.writes_blindly()).cloned();
+            caller.blind = Some(&known.granted().footing.rights).filter(|it| it.writes_blindly()).cloned();
         }
         caller
     }
@@ -138,7 +138,7 @@ impl Pass {
     pub fn sight(&self) -> Sight {
         Sight::new(
             self.principal.clone(),
-            self.known.as_ref().map(|known| known.granted().standing.rights.clone()),
+            self.known.as_ref().map(|known| known.granted().footing.rights.clone()),
         )
     }
 
@@ -160,10 +160,10 @@ impl Pass {
     pub fn grant(&self, app: &App, want: Want) -> Option<Want> {
         let known = self.known.as_ref()?;
         let is_allowed = match &want {
-            Want::Right(need) => known.granted().standing.rights.allow(need),
+            Want::Right(need) => known.granted().footing.rights.allow(need),
             // One that is not known here may have just been opened by another.
             Want::Session(id, how) => app.node.read(|store| {
-                let rights = &known.granted().standing.rights;
+                let rights = &known.granted().footing.rights;
                 let judge = store.judge(&self.principal, rights);
                 rights.is_admin() || store.session(*id).is_some_and(|it| judge.uses(it, *how).is_ok())
             }),
@@ -186,7 +186,7 @@ impl Pass {
         // What is about to be refused frees nothing, and costs a round.
         self.count_request(app, || matches!(want, Want::Session(..)))?;
         self.confirm(app).await?;
-        let rights = known.granted().standing.rights.clone();
+        let rights = known.granted().footing.rights.clone();
         app.node.read(|store| {
             // Of one that is only looked at, even that it was is its owner's business.
             if let Want::Session(id, Use::Look) = want
@@ -221,21 +221,21 @@ impl Pass {
             }
             let known = self.known.as_ref().ok_or_else(|| denied(&Denial::Stranger))?;
             let mut granted = known.granted();
-            if !granted.standing.holds(store) {
-                let Some(standing) = Standing::of(store, &self.principal, known.basis.as_ref()) else {
+            if !granted.footing.holds(store) {
+                let Some(footing) = Footing::of(store, &self.principal, known.basis.as_ref()) else {
                     let ended = "the token, password or user of this call has expired or was taken away";
                     return if store.policy().is_closed() { Err(stranger(ended)) } else { Ok(()) };
                 };
-                if !Arc::ptr_eq(&standing.rights, &granted.standing.rights) {
-                    granted.wants().try_for_each(|want| self.judge(store, &standing.rights, want))?;
+                if !Arc::ptr_eq(&footing.rights, &granted.footing.rights) {
+                    granted.wants().try_for_each(|want| self.judge(store, &footing.rights, want))?;
                 }
-                granted.standing = standing;
+                granted.footing = footing;
             }
             // What another does with its session was not judged by these rights.
             let is_foreign = |want: &&Want| {
                 matches!(want, Want::Session(id, _) if store.session(*id).is_some_and(|it| it.owner != self.principal))
             };
-            let judged = |want| self.judge(store, &granted.standing.rights, want);
+            let judged = |want| self.judge(store, &granted.footing.rights, want);
             granted.wants().filter(is_foreign).try_for_each(judged)
         })
     }
@@ -246,7 +246,7 @@ impl Pass {
     /// A part of it is not allowed.
     pub fn check_etcd(&self, app: &App, transaction: &coracle_store::etcd::Transaction) -> Result<(), Fault> {
         self.check(app)?;
-        let Some(rights) = self.known.as_ref().map(|known| known.granted().standing.rights.clone()) else {
+        let Some(rights) = self.known.as_ref().map(|known| known.granted().footing.rights.clone()) else {
             return Ok(());
         };
         app.node.read(|store| {

@@ -42,7 +42,7 @@ impl Vigil {
             .pass
             .known
             .as_ref()
-            .and_then(|known| known.granted().standing.expires)
+            .and_then(|known| known.granted().footing.expires)
             .map(|end| end.since(world::wall()).0);
         let sleep = |left| Box::pin(tokio::time::sleep(Duration::from_millis(left).min(LONGEST_SLEEP)));
         self.expiry = left.filter(|left| *left > 0).map(sleep);
