@@ -77,7 +77,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: coracle}
       containers:
         - name: coracle
-          image: coracle:0.1.0
+          image: coracle:0.1.2
           args: [serve]
           env:
             - name: POD_NAME

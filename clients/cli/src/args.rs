@@ -1,5 +1,7 @@
 //! The commands and what they share.
 
+use std::sync::LazyLock;
+
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
@@ -9,11 +11,17 @@ use crate::{
     kv, latch, lock, queue, ready, restore, semaphore, serve, service, session, snapshot, topic, txn, upkeep,
 };
 
+/// What `--version` prints after the program's name. Packaging scripts take the first word as the version.
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("BUILD_COMMIT"));
+    format!("{version} (commit {commit}, feature level {})", coracle_server::FEATURE_LEVEL)
+});
+
 /// Coordination service: replicated keys, locks and sessions, driven by plain HTTP.
 #[derive(Debug, Parser)]
 #[command(
     name = "coracle",
-    version,
+    version = VERSION.as_str(),
     max_term_width = 110,
     after_help = "Examples:\n  coracle dev --ephemeral                     three nodes on this machine, to try things\n  \
                   coracle kv put app/color blue\n  coracle kv watch --prefix app/\n  \

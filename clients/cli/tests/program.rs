@@ -1,5 +1,7 @@
 //! The program as a script sees it: what it prints where, and how it ends.
 
+#[path = "../build/commit.rs"]
+mod commit;
 #[path = "../../rust/tests/it/document.rs"]
 mod document;
 
@@ -15,6 +17,15 @@ fn coracle(arguments: &[&str]) -> Output {
 
 fn code(output: &Output) -> Option<i32> {
     output.status.code()
+}
+
+/// `deploy/debian/build` takes the second word as the version of the package.
+#[test]
+fn version_shows_the_commit_and_the_feature_level() {
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("BUILD_COMMIT"));
+    let level = coracle_server::FEATURE_LEVEL;
+    let printed = String::from_utf8(coracle(&["--version"]).stdout).unwrap();
+    assert_eq!(printed, format!("coracle {version} (commit {commit}, feature level {level})\n"));
 }
 
 #[test]

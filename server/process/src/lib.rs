@@ -21,3 +21,6 @@ pub use restore::{Beginning, Refounded, Restored, recover, restore};
 pub use runtime::serve;
 pub use start::{RunError, Server, run};
 pub use systemd::NOTIFY_SOCKET;
+
+/// The highest feature level that this build supports.
+pub const FEATURE_LEVEL: u8 = coracle_store::Level::NEWEST.0;

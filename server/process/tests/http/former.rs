@@ -25,6 +25,11 @@ async fn json_files_come_byte_for_byte() {
         assert_eq!(json!([item["value"], item["value_base64"]]), json!([null, "MQo="]), "{item}");
     }
     assert!(list.text().contains(alike));
+    // The client of release 0.1.1 also calls itself 0.1.0, but with a suffix.
+    for agent in ["coracle-client/0.1.0 (2)", "coracle-client/0.1.2 (2)"] {
+        let list = client.call("GET", "/v1/kv?prefix=", &[("user-agent", agent)], b"").await.json();
+        assert_eq!(list["items"][1]["exact_base64"], "MQo=", "{agent}");
+    }
     assert_eq!(client.call("GET", "/v1/kv/a", FORMER, b"").await.text(), alike);
 }
 
