@@ -14,6 +14,7 @@ use rcgen::{
 ///
 /// # Panics
 /// If something else did before.
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, which ADR 0007 accepts")]
 pub fn install_crypto() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

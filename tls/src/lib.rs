@@ -38,6 +38,7 @@ impl From<rustls::Error> for TlsError {
 
 /// The cryptography of every configuration (ADR 0007).
 #[must_use]
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, which ADR 0007 accepts")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

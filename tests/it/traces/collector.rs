@@ -170,8 +170,9 @@ fn acceptor(identity: &Identity) -> TlsAcceptor {
     install_crypto();
     let chain = vec![CertificateDer::from_pem_file(&identity.certificate).unwrap()];
     let key = PrivateKeyDer::from_pem_file(&identity.key).unwrap();
-    Arc::new(rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap())
-        .into()
+    let provider = Arc::clone(rustls::crypto::CryptoProvider::get_default().expect("installed above"));
+    let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    Arc::new(config.unwrap().with_no_client_auth().with_single_cert(chain, key).unwrap()).into()
 }
 
 fn attributes(pairs: &[KeyValue]) -> Value {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use coracle_client::{Coracle, Error, TlsOptions};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::RootCertStore;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 
@@ -35,7 +34,7 @@ impl Authority {
 
 /// A TLS server of `authority` that asks for client certificates of the same authority.
 async fn start(authority: &Authority) -> String {
-    let provider = Arc::new(ring::default_provider());
+    let provider = coracle_tls::provider();
     let mut roots = RootCertStore::empty();
     roots.add(authority.certificate.der().clone()).unwrap();
     let verifier =
