@@ -1,15 +1,19 @@
-# From the top of the repository: docker build -f deploy/container/Dockerfile -t coracle:0.1.0 .
+# From the top of the repository:
+#   docker build -f deploy/container/Dockerfile --build-arg CORACLE_COMMIT=$(git rev-parse HEAD) -t coracle:0.1.2 .
 
 # Rust on Alpine links statically.
 FROM docker.io/library/rust:1.95-alpine AS build
 RUN apk add --no-cache musl-dev
 WORKDIR /src
 COPY . .
+# The commit that `coracle --version` reports. The build context has no .git, so the default is "unknown".
+ARG CORACLE_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     cargo build --profile dist --locked \
     && install -D target/dist/coracle /image/usr/bin/coracle \
     && install -D -m 644 /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ca-certificates.crt \
     && install -D -m 644 LICENSE /image/usr/share/doc/coracle/LICENSE \
+    && deploy/third-party-notices >/image/usr/share/doc/coracle/THIRD-PARTY-NOTICES \
     && mkdir -p /image/var/lib /empty
 
 FROM scratch
