@@ -17,7 +17,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -29,9 +28,6 @@ use crate::forward::{Answer, Ask, Failure, Request};
 use crate::inner::Inner;
 use crate::node::Circumstance;
 use crate::types::{LogId, NodeId, StoredMembership, Types, Vote};
-
-/// How long one round may take before it has failed.
-const ROUND: Duration = Duration::from_millis(500);
 
 /// The lead as this node knew it when a round began.
 struct Lead {
@@ -59,12 +55,16 @@ impl Lead {
 impl Inner {
     /// One round, of the leader, for everybody who waits: the log index that they have to see applied.
     pub async fn confirm(&self) -> Result<u64, Circumstance> {
-        timeout(ROUND, self.prove()).await.ok().flatten().ok_or(Circumstance::NoLeader)
+        timeout(self.timing.read_round_timeout(), self.prove())
+            .await
+            .ok()
+            .flatten()
+            .ok_or(Circumstance::NoLeader)
     }
 
     async fn prove(&self) -> Option<u64> {
         let Lead { vote, index, membership } = self.raft.with_raft_state(Lead::of).await.ok()??;
-        let deadline = Instant::now() + ROUND;
+        let deadline = Instant::now() + self.timing.read_round_timeout();
         let mut agree = BTreeSet::from([self.id]);
         let others = membership.voter_ids().filter(|voter| *voter != self.id);
         let mut answers: FuturesUnordered<_> = others
@@ -83,7 +83,8 @@ impl Inner {
     /// Whether enough voters answer to elect a leader.
     pub async fn reaches_majority(&self) -> bool {
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        let (question, deadline) = (&Request::Ask(Ask::Voted), Instant::now() + ROUND);
+        let question = &Request::Ask(Ask::Voted);
+        let deadline = Instant::now() + self.timing.read_round_timeout();
         let mut reached = BTreeSet::from([self.id]);
         let others = membership.voter_ids().filter(|voter| *voter != self.id);
         let mut answers: FuturesUnordered<_> =

@@ -51,20 +51,21 @@ impl Contact {
 /// Read again and again, until the node stops.
 pub async fn run(node: Arc<Inner>) {
     let (mut alone, mut leaderless) = (Duration::ZERO, Duration::ZERO);
+    let [max_alone, max_leaderless, step] = [ALONE, LEADERLESS, STEP].map(|base| node.timing.scale(base));
     loop {
         let before = Instant::now();
         tokio::time::sleep(PAUSE).await;
         (alone, leaderless) = if reaches_leader(&node).await {
             (Duration::ZERO, Duration::ZERO)
         } else if !node.reaches_majority().await {
-            (alone + before.elapsed().min(STEP), Duration::ZERO)
+            (alone + before.elapsed().min(step), Duration::ZERO)
         } else if node.leader().is_none() {
-            (Duration::ZERO, leaderless + before.elapsed().min(STEP))
+            (Duration::ZERO, leaderless + before.elapsed().min(step))
         } else {
             // All are there, and only slow: callers that are sent away would come back as more work.
             (Duration::ZERO, leaderless)
         };
-        let is_cut_off = alone >= ALONE || leaderless >= LEADERLESS;
+        let is_cut_off = alone >= max_alone || leaderless >= max_leaderless;
         node.contact.is_cut_off.store(is_cut_off, Ordering::Release);
         if is_cut_off {
             node.contact.cut_off.notify_waiters();
@@ -76,7 +77,12 @@ async fn reaches_leader(node: &Inner) -> bool {
     let began = Instant::now();
     let round = node.barrier.join().await;
     if let Some(Ok(index)) = round
-        && node.shared.index.wait(index, Instant::now() + PAUSE).await.is_ok()
+        && node
+            .shared
+            .index
+            .wait(index, Instant::now() + node.timing.with_round_trips(PAUSE, 1))
+            .await
+            .is_ok()
     {
         node.contact.was_fresh(began);
     }

@@ -31,7 +31,8 @@ impl Inner {
         if !is_alone || is_hidden || self.raft.is_initialized().await.unwrap_or(true) {
             return Ok(());
         }
-        tokio::time::sleep(if has_tried { MISSED_AGAIN } else { MISSED }).await;
+        let wait = if has_tried { MISSED_AGAIN } else { MISSED };
+        tokio::time::sleep(self.timing.with_round_trips(wait, 4)).await;
         let Some((member, from)) = self.peers_seen.sought_as() else { return Ok(()) };
         let _ = self.raft.shutdown().await;
         opening::forget(&options.data);

@@ -30,6 +30,7 @@ use crate::peers::{Door, PeersSeen, RaftDoor};
 use crate::propose::{Answered, Proposal};
 use crate::read_barrier::ReadBarrier;
 use crate::shared::Shared;
+use crate::timing::Timing;
 use crate::types::{NodeId, Types};
 use crate::upkeep;
 use crate::wal::Wal;
@@ -37,16 +38,12 @@ use crate::world::{self, wall};
 
 pub type Raft = openraft::Raft<Types, Machine>;
 
-/// How long the leader may take to answer for a round of a follower's.
-const ROUND: Duration = Duration::from_millis(500);
-/// How long a stopping leader waits for another to take over.
-const HANDOVER: Duration = Duration::from_secs(2);
-
 /// A running node.
 pub struct Inner {
     pub id: NodeId,
     pub cluster: u128,
     pub raft: Raft,
+    pub timing: Timing,
     pub shared: Arc<Shared>,
     pub wal: Wal,
     pub disk: Arc<Disk>,
@@ -88,6 +85,10 @@ pub struct Inner {
 
 impl Inner {
     pub async fn start(options: Options, program: fn() -> Box<dyn Program>) -> Result<Arc<Self>, StartError> {
+        let timing = options.timing;
+        let config = config(timing)
+            .validate()
+            .map_err(|error| StartError::Refused(format!("invalid Raft timing: {error}")))?;
         let listener = world::Listener::bind(options.peer_listen)
             .await
             .map_err(|reason| StartError::Listen { address: options.peer_listen, reason })?;
@@ -103,14 +104,15 @@ impl Inner {
                 .map_err(|error| StartError::Data(error.to_string()))??
         };
         let shared = Arc::new(Shared::new(applied));
-        let seen = Arc::new(PeersSeen::new(&identity, wal.clone(), shared.clone(), options.data.clone()));
+        let seen =
+            Arc::new(PeersSeen::new(&identity, wal.clone(), shared.clone(), options.data.clone(), timing));
         let peers = Peers::new(seen.clone(), options.keyring.clone());
         for (id, member) in identity.members.iter().filter(|(id, _)| *id != identity.node) {
             peers.learn(*id, member);
         }
         let raft = Raft::new(
             identity.node,
-            Arc::new(config()),
+            Arc::new(config),
             Dialer::<SnapshotData>::new(peers.clone()),
             wal.clone(),
             Machine::new(shared.clone(), disk.clone(), options.refuse_entries.clone(), options.data.clone()),
@@ -123,6 +125,7 @@ impl Inner {
             id: identity.node,
             cluster: identity.cluster,
             raft,
+            timing,
             shared,
             wal,
             disk,
@@ -159,7 +162,10 @@ impl Inner {
             raft: RaftDoor { raft: node.raft.clone(), seen: node.peers_seen.clone() },
             node: Arc::downgrade(&node),
         };
-        let server = Server::start(listener, Limits::default(), node.peers.clone(), Arc::new(door));
+        let mut limits = Limits::default();
+        // TLS, the greetings, and the check for a second process with the same identity.
+        limits.handshake = timing.with_round_trips(limits.handshake, 8);
+        let server = Server::start(listener, limits, node.peers.clone(), Arc::new(door));
         *node.server.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
         node.check_that_nobody_misses_it(&identity, &options, has_tried).await?;
         node.post_first_notices(&identity, &options).await?;
@@ -200,7 +206,8 @@ impl Inner {
         if leader == self.id {
             return self.confirm().await;
         }
-        match self.ask(leader, &Request::Ask(Ask::Barrier), Instant::now() + ROUND).await {
+        let deadline = Instant::now() + self.timing.read_round_timeout();
+        match self.ask(leader, &Request::Ask(Ask::Barrier), deadline).await {
             Ok(Answer::Index(index)) => Ok(index),
             Ok(Answer::Failed(failure)) => Err(match failure.into() {
                 Circumstance::Overloaded => Circumstance::Overloaded,
@@ -326,7 +333,7 @@ impl Inner {
 
     pub async fn shutdown(&self) {
         if self.shared.failure().is_none() {
-            let _ = self.let_another_lead(Instant::now() + HANDOVER).await;
+            let _ = self.let_another_lead(Instant::now() + self.timing.handover_timeout()).await;
         }
         self.shared.stop();
         let _ = self.raft.shutdown().await;
@@ -349,15 +356,11 @@ impl Inner {
 }
 
 /// Where these are not openraft's defaults, docs/adr/0001 says why.
-fn config() -> Config {
+fn config(timing: Timing) -> Config {
     Config {
         cluster_name: "coracle".into(),
-        heartbeat_interval: 100,
-        election_timeout_min: 500,
-        election_timeout_max: 800,
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
-        quorum_loss_probe_interval: Some(2000),
         max_payload_entries: 1024,
         max_append_entries: Some(4096),
         api_batch_capacity: 4096,
@@ -368,6 +371,6 @@ fn config() -> Config {
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 4096,
         allow_log_reversion: Some(false),
-        ..Config::default()
+        ..timing.raft_config()
     }
 }

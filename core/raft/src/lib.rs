@@ -34,6 +34,7 @@ mod returns;
 mod shared;
 pub mod snapshot;
 mod strangers;
+mod timing;
 mod took;
 pub mod traced;
 pub mod types;
@@ -43,3 +44,4 @@ pub mod wal;
 pub mod world;
 
 pub use node::{Circumstance, MemberError, Node, Options, RenewError, Start, StartError, Status, Watch};
+pub use timing::Timing;

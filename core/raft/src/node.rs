@@ -16,6 +16,7 @@ use crate::inner::Inner;
 pub use crate::leader::settings::{SettingsChange, Wishes};
 pub use crate::looks::Longest;
 use crate::network::tls::Keyring;
+use crate::timing::Timing;
 use crate::traced::{self, Stage};
 use crate::types::{Member, NodeId};
 pub use crate::wake::Watch;
@@ -52,6 +53,8 @@ pub struct Options {
     pub refuse_entries: Vec<u64>,
     /// The level of the log does not rise while this node is a member, so that older builds can come back (ADR 0015).
     pub holds_level: bool,
+    /// Heartbeat interval and election timeout.
+    pub timing: Timing,
 }
 
 impl Options {
@@ -74,6 +77,7 @@ impl Options {
             keep_bytes: 128 << 20,
             refuse_entries: Vec::new(),
             holds_level: false,
+            timing: Timing::DEFAULT,
         }
     }
 }

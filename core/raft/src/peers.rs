@@ -30,15 +30,13 @@ use crate::node::Circumstance;
 use crate::opening;
 use crate::shared::Shared;
 use crate::strangers::Strangers;
+use crate::timing::Timing;
 use crate::types::{LogId, Member, NodeId, SnapshotMeta, Types, Vote};
 use crate::wal::Wal;
 use crate::world;
 
 /// Holds what each peer has acknowledged.
 const FILE: &str = "PEERS";
-/// A leader not heard of for this long is not believed to be one. Above the longest election timeout, so that a
-/// healthy cluster never meets it.
-pub const LEADER_SILENCE: Duration = Duration::from_secs(2);
 /// Why a node stops that finds another history under the name of its cluster.
 pub const FOUNDED_AGAIN: &str = "the leader does not have what was acknowledged: this cluster was founded once more while this node was away, by members that had lost their data. Keep this directory: see \"Acknowledged writes are missing\" in docs/OPERATING.md";
 /// Time a forwarded question may take here.
@@ -54,6 +52,7 @@ pub struct PeersSeen {
     wal: Wal,
     shared: Arc<Shared>,
     data: PathBuf,
+    timing: Timing,
     /// Highest *committed* log index each peer has acknowledged. A peer that comes back with less has lost its disk.
     acknowledged: Mutex<BTreeMap<NodeId, u64>>,
     dirty: AtomicBool,
@@ -70,7 +69,7 @@ pub struct PeersSeen {
 
 impl PeersSeen {
     #[must_use]
-    pub fn new(identity: &Identity, wal: Wal, shared: Arc<Shared>, data: PathBuf) -> Self {
+    pub fn new(identity: &Identity, wal: Wal, shared: Arc<Shared>, data: PathBuf, timing: Timing) -> Self {
         let acknowledged = files::read_text(&*files::current(), &data.join(FILE)).unwrap_or_default();
         let acknowledged = acknowledged.lines().filter_map(|line| {
             let (id, index) = line.split_once(' ')?;
@@ -83,6 +82,7 @@ impl PeersSeen {
             strangers: Strangers::new(identity),
             wal,
             data,
+            timing,
             acknowledged: Mutex::new(acknowledged.collect()),
             dirty: AtomicBool::new(false),
             started: Instant::now(),
@@ -103,7 +103,7 @@ impl PeersSeen {
     /// Has a leader spoken to us lately?
     #[must_use]
     pub fn leader_audible(&self) -> bool {
-        self.silence() < LEADER_SILENCE
+        self.silence() < self.timing.leader_silence()
     }
 
     fn silence(&self) -> Duration {
@@ -201,6 +201,10 @@ impl Local for PeersSeen {
             vote: stamp.vote.unwrap_or_else(|| Vote::new(0, 0)),
             process: self.process,
         }
+    }
+
+    fn timing(&self) -> Timing {
+        self.timing
     }
 
     fn founders(&self) -> String {
@@ -377,7 +381,8 @@ impl Service for Door {
             }
             Some(Request::Ask(ask)) => {
                 world::spawn(async move {
-                    let answer = node.answer(ask, Instant::now() + ANSWER).await;
+                    let deadline = Instant::now() + node.timing.with_round_trips(ANSWER, 8);
+                    let answer = node.answer(ask, deadline).await;
                     reply.send_with(|out| answer.encode(out));
                 });
             }

@@ -13,7 +13,6 @@ use tokio::time::Instant;
 
 use crate::inner::Inner;
 use crate::leader::{clocks, level, settings};
-use crate::peers::LEADER_SILENCE;
 use crate::types::NodeId;
 use crate::world;
 
@@ -98,7 +97,8 @@ pub async fn sweep(node: Arc<Inner>) {
             Some(heard) => heard.elapsed().min(since.elapsed()),
             None => since.elapsed(),
         };
-        let lost = leading_since.is_some_and(|(_, since)| !alone && silence(since) > LEADER_SILENCE);
+        let lost =
+            leading_since.is_some_and(|(_, since)| !alone && silence(since) > node.timing.leader_silence());
         node.majority_lost.store(lost, Ordering::Release);
         if round % 50 != 0 {
             continue;

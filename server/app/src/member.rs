@@ -42,8 +42,9 @@ pub fn all(app: &App) -> Vec<MemberStatus> {
 /// has not come, is gone again, or there is no leader to write it.
 pub async fn await_urls(app: &App) {
     let began = Instant::now();
+    let redial = app.node.timing().with_round_trips(REDIAL, 3);
     let is_awaited = |known: &MemberStatus| {
-        let is_gone = known.reachable == Some(false) && began.elapsed() > REDIAL;
+        let is_gone = known.reachable == Some(false) && began.elapsed() > redial;
         known.member.client.is_empty() && known.member.key.is_none() && app.node.has_met(known.id) && !is_gone
     };
     until(app.deadline(), || app.leader().is_none() || !all(app).iter().any(is_awaited)).await;

@@ -113,7 +113,8 @@ pub async fn read(app: &App, caller: &Caller, read: Read) -> Result<Found, No> {
 /// Bring this node to all that was acknowledged before; without `quorum` only if that is soon done.
 async fn freshen(app: &App, caller: &Caller, quorum: bool) -> Result<(), Fault> {
     if !quorum && app.leader().is_some() && !app.is_cut_off() {
-        let _ = app.barrier(caller.deadline.min(Instant::now() + PATIENCE)).await;
+        let timeout = app.node.timing().with_round_trips(PATIENCE, 5);
+        let _ = app.barrier(caller.deadline.min(Instant::now() + timeout)).await;
     }
     etcd::settle(app, caller, &Selection::Prefix(vec![v2::FAMILY.0]), !quorum).await
 }

@@ -112,7 +112,8 @@ pub async fn readyz(mut call: Call) -> Answer {
 }
 
 pub async fn ready(edge: &Edge, query: &mut Query, deadline: Instant) -> Answer {
-    let checks = health::is_ready(edge, deadline.min(Instant::now() + READY)).await;
+    let timeout = edge.config.timing().scale(READY);
+    let checks = health::is_ready(edge, deadline.min(Instant::now() + timeout)).await;
     report(query, checks, &openings::doors(edge))
 }
 

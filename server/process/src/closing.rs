@@ -43,7 +43,7 @@ fn say(door: &openings::Door) {
 
 async fn say_what_is_open(app: App, node: Node) {
     let open = || openings::open(&app).filter(|door| door.rests_on_the_log);
-    let end = Instant::now() + CATCHING_UP;
+    let end = Instant::now() + node.timing().scale(CATCHING_UP);
     while open().next().is_some() && Instant::now() < end && node.read_barrier(end).await.is_err() {
         sleep(ATTEMPT).await;
     }

@@ -31,8 +31,6 @@ use crate::systemd::Systemd;
 
 /// The parts of the grace that are kept for the node, and for the process after it, at most.
 const NODE: Duration = Duration::from_secs(1);
-/// An heir that does not lead by then is being stopped, too.
-const HAND_OVER: Duration = Duration::from_secs(2);
 /// For taking back what callers have left, after their retries have had their time.
 const WITHDRAWALS: Duration = Duration::from_secs(3);
 const PROCESS: Duration = Duration::from_millis(600);
@@ -174,7 +172,9 @@ impl Server {
         let hosts = Hosts::new(&config.allowed_host, advertised.into_iter().flatten());
         tracing::info!(
             name = config.name, id = node.id(), listen = %address, peers = %config.peer_listen,
-            data = %config.data.display(), tls = acceptor.is_tls(), connections = config.max_connections, "serving"
+            data = %config.data.display(), tls = acceptor.is_tls(), connections = config.max_connections,
+            heartbeat_interval = ?node.timing().heartbeat_interval,
+            election_timeout = ?node.timing().election_timeout, "serving"
         );
         say_how_to_grow(&config, &node, &client);
         config.max_unsent.get_or_insert_with(|| memory::unsent(memory::available()));
@@ -229,7 +229,7 @@ impl Server {
                 tokio::time::sleep(delay).await;
             }
             self.edge.drain();
-            hand_over(&self.node, HAND_OVER.min(grace / 2)).await;
+            hand_over(&self.node, self.node.timing().handover_timeout().min(grace / 2)).await;
             let requests = end - (grace / 10).min(NODE);
             self.listening.close(requests.saturating_duration_since(Instant::now())).await;
             let _ = timeout_at(requests.min(Instant::now() + WITHDRAWALS), self.edge.withdrawn()).await;
@@ -315,6 +315,7 @@ fn options(config: &Config, member: Member, start: Start) -> Options {
     options.keep_bytes = config.keep_log_bytes.0;
     options.refuse_entries.clone_from(&config.refuse_entry);
     options.holds_level = config.hold_level;
+    options.timing = config.timing();
     options
 }
 

@@ -63,7 +63,7 @@ fn membership(node: &Inner) -> Arc<StoredMembership> {
 /// Ask all voters, or `in_haste` only until a majority agrees, and follow them. How far each clock is ahead of log
 /// time; `None` if no majority has answered.
 async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Option<BTreeMap<NodeId, i64>> {
-    let deadline = Instant::now() + TICK;
+    let deadline = Instant::now() + node.timing.with_round_trips(TICK, 4);
     let mut answers: FuturesUnordered<_> = membership
         .voter_ids()
         .filter(|voter| *voter == node.id || !Flaw::LeaderClockAlone.is_on())
@@ -80,7 +80,7 @@ async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Op
             if shown().max() <= shown().min().map(|earliest| earliest + APART) {
                 break;
             }
-            until = until.min(Instant::now() + IN_DOUBT);
+            until = until.min(Instant::now() + node.timing.with_round_trips(IN_DOUBT, 1));
         }
     }
     if silent > minority {

@@ -8,8 +8,6 @@ use tokio::time::Instant;
 use crate::inner::Inner;
 
 const TICK: Duration = Duration::from_millis(500);
-/// Time the other may take to lead.
-const PATIENCE: Duration = Duration::from_secs(2);
 /// Not again before: if all disks are full, leadership shall not go round.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -23,11 +21,11 @@ pub async fn run(node: Arc<Inner>) {
         if !node.is_full() || !node.leads() {
             continue;
         }
-        match node.let_another_lead(Instant::now() + PATIENCE).await {
+        match node.let_another_lead(Instant::now() + node.timing.handover_timeout()).await {
             Ok(true) => tracing::warn!("the disk is full: another leads"),
             Ok(false) => continue,
             Err(error) => tracing::warn!(?error, "the disk is full, and leadership could not be handed over"),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(node.timing.scale(PAUSE)).await;
     }
 }

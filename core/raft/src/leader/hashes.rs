@@ -32,7 +32,8 @@ pub async fn run(node: Arc<Inner>) {
         findings.0.retain(|peer, _| members.iter().any(|member| member.id == *peer));
         for peer in members.iter().filter(|member| member.id != node.id) {
             let request = Request::Ask(Ask::Hashes);
-            if let Ok(Answer::Hashes(theirs)) = node.ask(peer.id, &request, Instant::now() + PATIENCE).await
+            let deadline = Instant::now() + node.timing.with_round_trips(PATIENCE, 1);
+            if let Ok(Answer::Hashes(theirs)) = node.ask(peer.id, &request, deadline).await
                 && let Some(finding) = Finding::of(&node.shared.hashes(), &theirs)
                 && let Some(revision) = findings.note(peer.id, finding)
             {

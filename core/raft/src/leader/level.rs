@@ -32,7 +32,7 @@ pub async fn run(node: Arc<Inner>) {
     while !node.shared.stopping() {
         tick.tick().await;
         if node.leads()
-            && let Raised::WaitsFor(member) = raise(&node, TICK).await
+            && let Raised::WaitsFor(member) = raise(&node, node.timing.with_round_trips(TICK, 2)).await
             && told.replace(member) != Some(member)
         {
             tracing::info!(
@@ -46,7 +46,7 @@ pub async fn run(node: Arc<Inner>) {
 /// A node has begun to lead, and nobody knows yet: what it is going to write is written by the newest rules, if it can be.
 pub async fn first(node: &Inner) {
     // A new cluster stays at what it begins with for as long as a member is away.
-    let patience = if is_new(node) { TICK } else { AT_FIRST };
+    let patience = node.timing.with_round_trips(if is_new(node) { TICK } else { AT_FIRST }, 2);
     let raised = async {
         // The first entry of a term may be refused for a moment.
         while matches!(raise(node, patience).await, Raised::NotYet) {

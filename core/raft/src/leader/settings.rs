@@ -95,15 +95,15 @@ pub async fn run(node: Arc<Inner>) {
     while !node.shared.stopping() {
         tick.tick().await;
         if node.leads() {
-            let _ = settle(&node, TICK, false).await;
+            let _ = settle(&node, node.timing.with_round_trips(TICK, 2), false).await;
         }
         let now = differences(&node);
         if now != seen {
             (seen, since) = (now, Instant::now());
         } else if now != told
-            && since.elapsed() >= SETTLED
+            && since.elapsed() >= node.timing.scale(SETTLED)
             // Who has not caught up does not know what is in force.
-            && node.read_barrier(Instant::now() + TICK).await.is_ok()
+            && node.read_barrier(Instant::now() + node.timing.scale(TICK)).await.is_ok()
             && now == differences(&node)
         {
             tell(&now);
@@ -115,8 +115,10 @@ pub async fn run(node: Arc<Inner>) {
 /// A node has begun to lead, and nobody knows yet. Nothing can have been written by clients of a new cluster; and whoever is
 /// alone has nobody to wait for.
 pub async fn first(node: &Inner) {
+    let at_first = node.timing.with_round_trips(AT_FIRST, 6);
+    let to_say = node.timing.with_round_trips(TO_SAY, 2);
     let settled = async {
-        if catch_up(node, Instant::now() + AT_FIRST).await.is_err() {
+        if catch_up(node, Instant::now() + at_first).await.is_err() {
             return;
         }
         let founding = {
@@ -124,11 +126,11 @@ pub async fn first(node: &Inner) {
             applied.store.revision() == Revision(0) && *applied.store.settings() == Settings::default()
         };
         // The first entry of a term may be refused for a moment.
-        while (founding || node.peers.is_empty()) && settle(node, TO_SAY, founding).await.is_err() {
+        while (founding || node.peers.is_empty()) && settle(node, to_say, founding).await.is_err() {
             sleep(AGAIN).await;
         }
     };
-    let _ = timeout(AT_FIRST, settled).await;
+    let _ = timeout(at_first, settled).await;
 }
 
 /// Bring into force what all voters wish. Who is `founding` takes what those wish who are there, and a quota by its memory
@@ -162,7 +164,7 @@ async fn settle(node: &Inner, patience: Duration, founding: bool) -> Result<(), 
 /// Change here, on the leader, what is asked for, unless the flags of all would take it back.
 pub async fn change_here(node: &Inner, change: SettingsChange, deadline: Instant) -> Answer {
     let SettingsChange { principal, idempotency, guards, wishes } = change;
-    let flags = hear(node, TICK).await.wishes;
+    let flags = hear(node, node.timing.with_round_trips(TICK, 2)).await.wishes;
     let turn = match take_turn(node, deadline).await {
         Ok(turn) => turn,
         Err(circumstance) => return Answer::Failed(Failure::from(&circumstance)),

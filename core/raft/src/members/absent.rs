@@ -69,7 +69,8 @@ pub async fn run(node: Arc<Inner>) {
             (since, said) = (Instant::now(), None);
             continue;
         };
-        if since.elapsed() > PATIENCE && said.is_none_or(|said| said.elapsed() > REMINDER) {
+        if since.elapsed() > node.timing.scale(PATIENCE) && said.is_none_or(|said| said.elapsed() > REMINDER)
+        {
             tracing::warn!("{why}");
             said = Some(Instant::now());
         }

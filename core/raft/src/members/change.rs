@@ -166,7 +166,8 @@ impl Inner {
         }
         if to != self.id {
             self.await_caught_up(to, deadline).await?;
-            self.give_way(to, deadline.min(Instant::now() + CATCHING_UP)).await?;
+            let timeout = self.timing.with_round_trips(CATCHING_UP, 4);
+            self.give_way(to, deadline.min(Instant::now() + timeout)).await?;
         }
         Ok(to)
     }
@@ -224,7 +225,7 @@ impl Inner {
 
     /// An older build does not know each question, but it answers.
     async fn answers(&self, id: NodeId) -> bool {
-        let deadline = Instant::now() + ANSWER;
+        let deadline = Instant::now() + self.timing.with_round_trips(ANSWER, 3);
         let mut answered = id == self.id;
         while !answered && Instant::now() < deadline {
             answered = match self.ask(id, &Request::Ask(Ask::Level), deadline).await {
@@ -254,7 +255,7 @@ impl Inner {
         if !self.answers(id).await {
             return Err(MemberError::Silent(id));
         }
-        let end = deadline.min(Instant::now() + CATCHING_UP);
+        let end = deadline.min(Instant::now() + self.timing.with_round_trips(CATCHING_UP, 4));
         while let Some((matched, last)) = self.lag(id) {
             if Instant::now() + AGAIN > end {
                 return Err(MemberError::NotCaughtUp { matched, last });

@@ -75,7 +75,7 @@ impl Inner {
             .heartbeat
             .iter()
             .flatten()
-            .map(|(id, at)| (*id, at.as_ref().is_some_and(|at| at.elapsed() < SILENT)))
+            .map(|(id, at)| (*id, at.as_ref().is_some_and(|at| at.elapsed() < self.timing.scale(SILENT))))
             .collect();
         membership
             .nodes()

@@ -116,6 +116,7 @@ impl Inner {
 
 /// Tell and hear the news, for as long as the node runs.
 pub async fn run(node: Arc<Inner>) {
+    let unfound = node.timing.with_round_trips(UNFOUND, 8);
     let mut astray = None;
     while !node.shared.stopping() {
         node.correct_client();
@@ -132,7 +133,7 @@ pub async fn run(node: Arc<Inner>) {
             let node = &node;
             async move {
                 let request = Request::Ask(Ask::News(news));
-                (peer, node.ask(peer, &request, Instant::now() + TICK).await)
+                (peer, node.ask(peer, &request, Instant::now() + node.timing.with_round_trips(TICK, 4)).await)
             }
         };
         let mut asked: FuturesUnordered<_> = peers.iter().copied().map(ask).collect();
@@ -151,7 +152,7 @@ pub async fn run(node: Arc<Inner>) {
         }
         if !answered || node.is_found_where_known() {
             astray = None;
-        } else if astray.get_or_insert_with(Instant::now).elapsed() > UNFOUND {
+        } else if astray.get_or_insert_with(Instant::now).elapsed() > unfound {
             node.follow_who_finds_it();
             astray = None;
         }

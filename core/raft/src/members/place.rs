@@ -198,7 +198,8 @@ impl Inner {
         let Ok(_turn) = self.changing.try_lock() else { return };
         let said: Vec<_> =
             changed.values().map(|member| (member.name.clone(), member.peer.clone())).collect();
-        let (change, deadline) = (ChangeMembers::SetNodes(changed), Instant::now() + PATIENCE);
+        let change = ChangeMembers::SetNodes(changed);
+        let deadline = Instant::now() + self.timing.with_round_trips(PATIENCE, 2);
         // A leader that is replaced learns what became of its entry only if the others find it, and for that the news must go on.
         match timeout_at(deadline, self.write_members(&change, deadline)).await {
             Ok(Ok(())) => tracing::info!(members = ?said, "where members are is known"),

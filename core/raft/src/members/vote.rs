@@ -26,7 +26,8 @@ pub async fn ask(node: Arc<Inner>) {
         if membership.membership().get_node(&node.id).is_none() || node.leader().is_none() {
             continue;
         }
-        match node.change_members(Ask::Promote(node.id), Instant::now() + PATIENCE).await {
+        let deadline = Instant::now() + node.timing.with_round_trips(PATIENCE, 8);
+        match node.change_members(Ask::Promote(node.id), deadline).await {
             Ok(_) => {
                 tracing::info!("this node has caught up and votes");
                 return;

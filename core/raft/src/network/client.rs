@@ -101,7 +101,8 @@ impl Peers {
             }
         } else {
             let whereabouts = Whereabouts::new(id, &member.peer);
-            let links = Class::LASTING.map(|class| Link::new(whereabouts.clone(), class));
+            let timing = self.0.dial.local.timing();
+            let links = Class::LASTING.map(|class| Link::new(whereabouts.clone(), class, timing));
             known.members.insert(id, Peer { whereabouts, links, snapshots: Arc::default() });
         }
     }

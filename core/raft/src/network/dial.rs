@@ -136,10 +136,10 @@ impl Dial {
         place: &Address,
         address: SocketAddr,
     ) -> Result<FrameReader<Connection>, DialError> {
-        let socket = within_step(async { Ok(Socket::connect(address).await?) }).await?;
+        let socket = self.within_step(async { Ok(Socket::connect(address).await?) }).await?;
         let secured = socket
             .secure(|tcp| async { Ok(self.keyring.watch(connector.connect(&place.address, tcp).await?)) });
-        let stream = within_step(async { Ok(secured.await?) }).await?;
+        let stream = self.within_step(async { Ok(secured.await?) }).await?;
         Ok(FrameReader::new(stream))
     }
 
@@ -152,12 +152,12 @@ impl Dial {
         class: Class,
     ) -> Result<Hello, DialError> {
         let hello = || Hello::new(self.local.greeting(), member.id, class);
-        let theirs = within_step(self.exchange(reader, hello)).await?;
+        let theirs = self.within_step(self.exchange(reader, hello)).await?;
         if theirs.from != member.id {
             return Err(DialError::Rejected(Reject::WrongNode { theirs: theirs.from }));
         }
         let twin = self.twin(member, &theirs, Some(place)).await;
-        within_step(async {
+        self.within_step(async {
             let judged = match twin {
                 Some(at) => {
                     twin::noticed(member.id, &place.address, &at);
@@ -205,11 +205,12 @@ impl Dial {
         }
         Err(io::Error::new(io::ErrorKind::InvalidData, "the peer is never content with our greeting").into())
     }
-}
 
-async fn within_step<T>(step: impl Future<Output = Result<T, DialError>>) -> Result<T, DialError> {
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no connection in time");
-    timeout(STEP, step).await.map_err(late)?
+    async fn within_step<T>(&self, step: impl Future<Output = Result<T, DialError>>) -> Result<T, DialError> {
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no connection in time");
+        // The longest step is a greeting during which the peer runs the check in `twin`.
+        timeout(self.local.timing().with_round_trips(STEP, 4), step).await.map_err(late)?
+    }
 }
 
 /// The first of several ways that leads somewhere. The next one is taken when all before it have failed or their head

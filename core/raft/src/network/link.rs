@@ -22,6 +22,7 @@ use super::reject::Reject;
 use super::service::Local;
 use super::whereabouts::Whereabouts;
 use super::wire::{Frame, Kind, Reader, put_frame};
+use crate::timing::Timing;
 use crate::world;
 
 pub struct Link {
@@ -36,9 +37,16 @@ pub struct Link {
 }
 
 impl Link {
-    pub fn new(to: Arc<Whereabouts>, class: Class) -> Arc<Self> {
+    pub fn new(to: Arc<Whereabouts>, class: Class, timing: Timing) -> Arc<Self> {
         let (wake, hurry) = (Notify::new(), Notify::new());
-        Arc::new(Self { to, class, state: Mutex::new(State::new()), wake, hurry, counters: Arc::default() })
+        Arc::new(Self {
+            to,
+            class,
+            state: Mutex::new(State::new(timing)),
+            wake,
+            hurry,
+            counters: Arc::default(),
+        })
     }
 
     /// `done` is called exactly once; before this returns if nothing can be sent.

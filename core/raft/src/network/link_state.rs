@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::address::Address;
 use super::client::CallError;
 use super::wire::{Kind, put_frame, retain_frames};
+use crate::timing::Timing;
 
 /// Requests without an answer.
 const PENDING_MAX: usize = 8192;
@@ -73,13 +74,15 @@ pub struct State {
     heard: Instant,
     heard_at: (u64, u64),
     pinged: Option<Instant>,
+    /// How long a ping may go unanswered.
+    stall: Duration,
     failures: u32,
     /// Why the last connection ended or was never made, until one is open again.
     pub trouble: Option<CallError>,
 }
 
 impl State {
-    pub fn new() -> Self {
+    pub fn new(timing: Timing) -> Self {
         let now = Instant::now();
         Self {
             phase: Phase::Idle,
@@ -91,6 +94,7 @@ impl State {
             heard: now,
             heard_at: (0, 0),
             pinged: None,
+            stall: timing.with_round_trips(STALL, 2),
             failures: 0,
             trouble: None,
         }
@@ -164,11 +168,11 @@ impl State {
                 put_frame(&mut self.buffer, Kind::Ping, 0, |_| {}).expect("empty");
                 self.pinged = Some(now);
                 ping = true;
-                now + STALL
+                now + self.stall
             }
             Some(at) => {
                 let busy = (bytes.1 - self.heard_at.1) * 1_000_000 / SLOWEST_BYTES_PER_SECOND;
-                let dead = at + STALL + Duration::from_micros(busy);
+                let dead = at + self.stall + Duration::from_micros(busy);
                 if now >= dead {
                     return Err(CallError::Unreachable("the peer has fallen silent".into()));
                 }
@@ -208,7 +212,7 @@ mod tests {
 
     /// An open connection since that moment, and requests on it with deadlines after so many seconds.
     fn open(deadlines: &[u64]) -> (State, Instant) {
-        let (mut state, stop) = (State::new(), Arc::new(Notify::new()));
+        let (mut state, stop) = (State::new(Timing::DEFAULT), Arc::new(Notify::new()));
         state.phase = Phase::Connecting(stop.clone());
         assert!(state.opened(&stop, &Address::new("there"), (0, 0)));
         let now = state.heard;

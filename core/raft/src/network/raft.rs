@@ -123,7 +123,10 @@ impl<S: Outgoing> Connection<S> {
     ) -> impl Future<Output = Rpc<AppendEntriesResponse<Types>>> + Send + use<S> {
         let (class, patience) = match self.class {
             Class::Control => (Class::Control, option.soft_ttl()),
-            _ => (Class::Append, option.soft_ttl().max(APPEND_DEADLINE)),
+            _ => (
+                Class::Append,
+                option.soft_ttl().max(self.peers.dial().local.timing().scale(APPEND_DEADLINE)),
+            ),
         };
         let call = (class, Kind::Append, RPCTypes::AppendEntries);
         self.call(call, patience, &|out| m::put_append(out, request), m::append_response)

@@ -14,6 +14,7 @@ use super::hello::{Greeting, Hello};
 use super::out::ReplySender;
 use super::reject::Reject;
 use super::snapshot::Incoming;
+use crate::timing::Timing;
 use crate::types::{NodeId, SnapshotMeta, Types, Vote};
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -22,6 +23,11 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub trait Local: Send + Sync + 'static {
     /// Called for each connection; cheap.
     fn greeting(&self) -> Greeting;
+
+    /// The node's Raft timing, which extends the transport's timeouts.
+    fn timing(&self) -> Timing {
+        Timing::DEFAULT
+    }
 
     /// What `--initial-cluster` said; told to members of other clusters, so that people see what differs.
     fn founders(&self) -> String;

@@ -70,7 +70,7 @@ impl Dial {
                 }
             }
         };
-        timeout(QUESTION, another).await.ok().flatten()
+        timeout(self.local.timing().with_round_trips(QUESTION, 3), another).await.ok().flatten()
     }
 
     /// The process that answers as this member there. Told without our number, so that it does not ask back.

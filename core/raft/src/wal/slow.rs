@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Half of the time after which followers give up a leader.
+/// An fsync this slow delays writes noticeably, whatever the election timeout is.
 const SLOW: Duration = Duration::from_millis(250);
 const PAUSE: Duration = Duration::from_mins(1);
 

@@ -122,7 +122,7 @@ impl Asker<'_> {
             .map_err(|error| No::Ever(error.to_string()))?;
         let stream = secure(connector, url, tcp).await?;
         let late = |_| No::Yet(format!("no answer from {address} in time"));
-        let patience = if method == Method::GET { LOOK } else { CHANGE };
+        let patience = if method == Method::GET { self.0.timing().with_round_trips(LOOK, 4) } else { CHANGE };
         let (status, body) = timeout(patience, exchange(stream, request)).await.map_err(late)??;
         if (200..300).contains(&status) { Ok(body) } else { Err(refused(&Problem::parse(status, &body))) }
     }

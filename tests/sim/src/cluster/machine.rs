@@ -15,7 +15,7 @@ use coracle_raft::files::sim::{Loss, SimDisk};
 use coracle_raft::identity::Identity;
 use coracle_raft::key::Key;
 use coracle_raft::types::Member;
-use coracle_raft::{Node, Options, Start, Status};
+use coracle_raft::{Node, Options, Start, Status, Timing};
 use coracle_recipes::Recipes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -39,6 +39,8 @@ pub struct Machine {
     pub loss: Cell<Loss>,
     /// `--hold-level`, from its next start on.
     pub holds_level: Cell<bool>,
+    /// `--heartbeat-interval` and `--election-timeout`, from its next start on.
+    pub timing: Cell<Timing>,
     /// Faults under way that may end its node.
     excuses: Cell<u32>,
     /// One of them has met the process that runs now.
@@ -66,6 +68,7 @@ impl Machine {
             start,
             loss,
             holds_level,
+            timing: Cell::default(),
             excuses,
             is_excused,
             held_down,
@@ -216,7 +219,7 @@ impl Machine {
         };
         let listen = SocketAddr::new(self.host.address.get(), PEER_PORT);
         let options = cluster.plan.setup.of(Options::new(DATA.into(), self.member(), listen, start));
-        let options = Options { holds_level: self.holds_level.get(), ..options };
+        let options = Options { holds_level: self.holds_level.get(), timing: self.timing.get(), ..options };
         Node::start(options, || Box::new(Recipes)).await.map_err(|error| error.to_string())
     }
 

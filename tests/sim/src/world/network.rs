@@ -47,6 +47,8 @@ struct Wires {
     dice: Dice,
     /// The longest that an unharmed packet takes, in milliseconds.
     latency: u64,
+    /// Time that every packet takes in addition.
+    distance: Duration,
     /// Each with its end.
     harms: Vec<(Way, Harm, Instant)>,
     ports: BTreeMap<SocketAddr, UnboundedSender<(Connection, SocketAddr)>>,
@@ -56,8 +58,16 @@ struct Wires {
 
 impl Network {
     pub fn new(dice: Dice, latency: u64) -> Self {
-        let (harms, ports, open) = Default::default();
-        Self(Arc::new(Mutex::new(Wires { dice, latency, harms, ports, open, last_arrival: Instant::now() })))
+        let (distance, harms, ports, open) = Default::default();
+        Self(Arc::new(Mutex::new(Wires {
+            dice,
+            latency,
+            distance,
+            harms,
+            ports,
+            open,
+            last_arrival: Instant::now(),
+        })))
     }
 
     fn wires(&self) -> MutexGuard<'_, Wires> {
@@ -68,6 +78,12 @@ impl Network {
         let (mut wires, now) = (self.wires(), Instant::now());
         wires.harms.retain(|(.., until)| *until > now);
         wires.harms.push((way, harm, now + lasts));
+    }
+
+    /// Adds a constant time to every round trip between machines.
+    #[cfg(test)]
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.wires().distance = round_trip / 2;
     }
 
     /// Reset the connections of a machine. Each end hears of it in its own time, and loses what is sent from now on.
@@ -85,7 +101,7 @@ impl Network {
 
     /// When a packet arrives that is sent now.
     fn arrival(&self, way: Way) -> Instant {
-        let Wires { dice, latency, harms, last_arrival, .. } = &mut *self.wires();
+        let Wires { dice, latency, distance, harms, last_arrival, .. } = &mut *self.wires();
         let harms = |at| harms.iter().filter(move |(on, _, until)| *on == way && at < *until).map(|it| it.1);
         let (mut sent, mut resend) = (Instant::now(), RESEND);
         while harms(sent).any(|harm| matches!(harm, Harm::Loss(part) if dice.chance(part))) {
@@ -93,7 +109,7 @@ impl Network {
             resend *= 2;
         }
         let delay: u64 = harms(sent).map(|harm| if let Harm::Delay(most) = harm { most } else { 0 }).sum();
-        let arrival = sent + dice.millis(0..=*latency + delay);
+        let arrival = sent + *distance + dice.millis(0..=*latency + delay);
         *last_arrival = arrival.max(*last_arrival);
         arrival
     }

@@ -1,0 +1,164 @@
+//! Clusters with non-default heartbeat intervals and election timeouts. All durations are simulated time.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_app::{App, Caller, session};
+use coracle_raft::{Circumstance, Node, RenewError, Timing};
+use coracle_store::command::OpenSession;
+use coracle_store::{Action, Command, Level, Millis, Principal, SessionId};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::{Cluster, Machine, until};
+use crate::plan::{Plan, Wishes};
+use crate::world::Harm;
+
+const SESSION: SessionId = SessionId(1);
+
+/// Runs `steps` on a new cluster of three nodes with these timings, without waiting for a leader first.
+fn run(timings: [Timing; 3], round_trip: Duration, steps: impl AsyncFnOnce(Rc<Cluster>) + 'static) {
+    let mut plan = Plan { founders: 3, build: Level::NEWEST, ..Plan::draw(0, &Wishes::default()) };
+    (plan.setup.network_millis, plan.setup.disk_millis) = (3, 1);
+    let life = crate::life::run(&plan, true, |cluster| {
+        cluster.world.network.set_round_trip(round_trip);
+        for (machine, timing) in cluster.machines().iter().zip(timings) {
+            machine.timing.set(timing);
+        }
+        async move {
+            let ended = timeout(Duration::from_mins(5), steps(cluster.clone())).await;
+            ended.map_err(|_| cluster.stuck("C14", "the script did not finish"))
+        }
+    });
+    assert!(life.violation().is_none(), "{}", life.story(true));
+}
+
+fn deadline() -> Instant {
+    Instant::now() + Duration::from_secs(10)
+}
+
+/// Whether a write and a linearizable read through this machine succeed.
+async fn serves(machine: &Machine) -> bool {
+    let probe = async |node: Node, _| {
+        let principal = Principal("probe".into());
+        let command = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Noop };
+        node.propose(&command, deadline()).await.is_ok() && node.read_barrier(deadline()).await.is_ok()
+    };
+    machine.operate(probe).await == Ok(true)
+}
+
+/// Waits until every machine serves, and returns the leader.
+async fn ready(cluster: &Cluster) -> Rc<Machine> {
+    for machine in cluster.machines() {
+        while !serves(&machine).await {
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+    cluster.leader().expect("a cluster that serves has a leader")
+}
+
+async fn open_session(machine: &Machine) {
+    let open = machine.run(async |app: App| {
+        let caller = Caller::new(Principal("ann".into()), Instant::now(), deadline());
+        session::open(&app, caller, OpenSession::new(SESSION, Millis(60_000))).await.is_ok()
+    });
+    assert_eq!(open.await, Ok(true));
+}
+
+async fn renew(machine: &Machine) -> Result<Duration, RenewError> {
+    machine.operate(async |node: Node, _| node.renew(SESSION, deadline()).await).await.expect("the node runs")
+}
+
+/// Kills the leader and returns how long the cluster takes to elect another one.
+async fn fail_over(cluster: &Cluster, leader: &Rc<Machine>) -> Duration {
+    let killed = Instant::now();
+    cluster.switch_off(leader);
+    until(|| cluster.leader().is_some()).await;
+    killed.elapsed()
+}
+
+#[test]
+fn failover_time_follows_the_election_timeout() {
+    for timing in [Timing::from_millis(30, 150), Timing::DEFAULT, Timing::from_millis(400, 4000)] {
+        run([timing; 3], Duration::ZERO, async move |cluster| {
+            let leader = ready(&cluster).await;
+            let took = fail_over(&cluster, &leader).await;
+            let expected = timing.election_timeout * 2..timing.election_timeout * 5;
+            assert!(expected.contains(&took), "{took:?} with {timing:?}");
+        });
+    }
+}
+
+/// The timings are those that the operations guide recommends: two round trips, and five heartbeat intervals.
+#[test]
+fn distant_nodes_work_with_long_timeouts() {
+    for round_trip in [400, 1500] {
+        let timing = Timing::from_millis(2 * round_trip, 10 * round_trip);
+        run([timing; 3], Duration::from_millis(round_trip), async |cluster| {
+            let leader = ready(&cluster).await;
+            let term = leader.status().unwrap().term;
+            // Without writes, only heartbeats keep the leader in place.
+            for _ in 0..300 {
+                sleep(Duration::from_millis(100)).await;
+                for machine in cluster.machines() {
+                    assert_eq!(
+                        machine.look(|node| node.leader().is_some() && !node.is_cut_off()),
+                        Some(true)
+                    );
+                }
+                let members = leader.look(Node::members).unwrap();
+                assert!(members.iter().all(|member| member.reachable != Some(false)), "{members:?}");
+            }
+            assert_eq!(leader.status().unwrap().term, term);
+
+            let handover = async |node: Node, _| {
+                node.let_another_lead(Instant::now() + node.timing().handover_timeout()).await
+            };
+            assert_eq!(leader.operate(handover).await, Ok(Ok(true)));
+            let leader = ready(&cluster).await;
+
+            open_session(&leader).await;
+            fail_over(&cluster, &leader).await;
+            ready(&cluster).await;
+            for machine in cluster.machines() {
+                assert_eq!(renew(&machine).await, Ok(Duration::from_mins(1)));
+            }
+        });
+    }
+}
+
+/// Shows that the round trip of the test above needs its settings.
+#[test]
+fn distant_nodes_do_not_work_with_the_defaults() {
+    run([Timing::DEFAULT; 3], Duration::from_millis(400), async |cluster| {
+        assert!(timeout(Duration::from_secs(30), ready(&cluster)).await.is_err());
+    });
+}
+
+/// The old leader's lease is still valid long after the other nodes have replaced it. A renewal that it acknowledged then
+/// would let a client keep a lock that the new leader gives to another client.
+#[test]
+fn a_replaced_leader_with_a_longer_timeout_acknowledges_nothing() {
+    let timings = [Timing::from_millis(100, 30_000), Timing::DEFAULT, Timing::DEFAULT];
+    run(timings, Duration::ZERO, async |cluster| {
+        ready(&cluster).await;
+        let old = cluster.door(0);
+        let transfer = async |node: Node, _| node.transfer(node.id(), deadline()).await;
+        assert_eq!(old.operate(transfer).await, Ok(Ok(())));
+        open_session(&old).await;
+        assert!(renew(&old).await.is_ok());
+
+        for other in [1, 2] {
+            let (here, there) = (old.host.address.get(), cluster.door(other).host.address.get());
+            for way in [(here, there), (there, here)] {
+                cluster.world.network.harm(way, Harm::Loss(1.0), Duration::from_mins(5));
+            }
+        }
+        until(|| cluster.leader().is_some_and(|leader| !Rc::ptr_eq(&leader, &old))).await;
+        assert!(serves(&cluster.leader().unwrap()).await);
+
+        assert_eq!(renew(&old).await, Err(RenewError::Circumstance(Circumstance::NoLeader)));
+        let read = old.operate(async |node: Node, _| node.read_barrier(deadline()).await);
+        assert_eq!(read.await, Ok(Err(Circumstance::NoLeader)));
+        assert_eq!(old.look(|node| node.leader() == Some(node.id())), Some(true), "it still claims to lead");
+    });
+}
