@@ -2,7 +2,7 @@
 //!
 //! What is wrong is decided by the OpenAPI document: a value that does not fit the schema of its parameter. So a new
 //! parameter needs no test here. What a schema cannot say (state, parameters that exclude each other, bounds of
-//! durations), headers and the members of bodies are rows in `tests/it/bad_input.rs` and `tests/it/bad_meetings.rs`.
+//! durations), headers and the members of bodies are rows in `bad_input.rs` and `bad_recipe_input.rs`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -1,6 +1,8 @@
 //! The edge against a node of its own, over real sockets.
 
 mod access;
+mod bad_input;
+mod bad_recipe_input;
 mod browsers;
 mod client;
 mod connections;
@@ -17,6 +19,7 @@ mod limits;
 mod lists;
 mod looks;
 mod names;
+mod rejections;
 mod requests;
 mod server;
 mod services;

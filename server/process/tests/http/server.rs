@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use coracle_server::{Config, Server};
+use coracle_store::Revision;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use crate::client::{Client, PATIENCE};
+use crate::client::{Answer, Client, PATIENCE};
 
 /// A running server and its directory.
 pub struct Running {
@@ -32,6 +33,24 @@ pub async fn start(change: impl FnOnce(&mut Config)) -> Running {
 }
 
 impl Running {
+    /// The revision and the hash of the replicated state.
+    pub fn state(&self) -> (Revision, u128) {
+        self.server.node().read(|store| (store.revision(), store.hash()))
+    }
+
+    /// Sends one request on a new connection and checks the status of the response.
+    pub async fn expect(&self, status: u16, method: &str, path: &str, body: impl Into<Vec<u8>>) -> Answer {
+        let answer = Client::connect(self.address).await.call(method, path, &[], &body.into()).await;
+        assert_eq!(answer.status, status, "{method} {path}: {}", answer.text());
+        answer
+    }
+
+    /// Opens a session that outlives the test and returns its id.
+    pub async fn session(&self) -> String {
+        let opened = self.expect(201, "POST", "/v1/sessions?ttl=1h", "").await.json();
+        opened["id"].as_str().unwrap().to_owned()
+    }
+
     /// Requests that wait.
     pub async fn parked(&self) -> u64 {
         let metrics = Client::connect(self.address).await.get("/metrics").await.text();

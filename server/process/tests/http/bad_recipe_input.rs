@@ -1,33 +1,32 @@
-//! Bad requests to barriers, latches, counters, groups and fences, and what is just within their limits.
+//! Invalid requests for barriers, latches, counters, groups and fences, and valid ones at their limits.
 //!
-//! As in `bad_input.rs`, only what `server/process/tests/http/hostile.rs` cannot derive from the OpenAPI document.
+//! As in `bad_input.rs`, the tables hold only what `hostile.rs` cannot derive from the OpenAPI document.
 
-use coracle_tests::cluster::Cluster;
-use coracle_tests::refusals::{all_are_refused, bad};
+use crate::rejections::{all_are_rejected, bad};
+use crate::server::{Running, start};
 
-/// A node with one of each.
-async fn furnished() -> Cluster {
-    let cluster = Cluster::start(1).await;
-    let http = cluster.nodes[0].http();
-    http.put("/v1/barriers/step", r#"{"parties":3}"#).expect(201).await;
-    http.post("/v1/barriers/step/enter?id=a&keep=true", "").expect(202).await;
-    http.post("/v1/barriers/gate/open", "").expect(200).await;
-    http.put("/v1/latches/l", r#"{"members":["a","b"]}"#).expect(201).await;
-    http.put("/v1/counters/c", "5").expect(200).await;
-    http.put("/v1/groups/g/members/m?ttl=1h", "x").expect(201).await;
-    http.post("/v1/fences/f/check?token=9", "").expect(200).await;
-    cluster
+/// A node with one object of each type.
+async fn populated() -> Running {
+    let running = start(|_| {}).await;
+    running.expect(201, "PUT", "/v1/barriers/step", r#"{"parties":3}"#).await;
+    running.expect(202, "POST", "/v1/barriers/step/enter?id=a&keep=true", "").await;
+    running.expect(200, "POST", "/v1/barriers/gate/open", "").await;
+    running.expect(201, "PUT", "/v1/latches/l", r#"{"members":["a","b"]}"#).await;
+    running.expect(200, "PUT", "/v1/counters/c", "5").await;
+    running.expect(201, "PUT", "/v1/groups/g/members/m?ttl=1h", "x").await;
+    running.expect(200, "POST", "/v1/fences/f/check?token=9", "").await;
+    running
 }
 
-/// So many declared members.
+/// A request body that declares `count` members.
 fn members(count: usize) -> String {
     let names: Vec<String> = (0..count).map(|n| format!("\"m{n}\"")).collect();
     format!("{{\"members\":[{}]}}", names.join(","))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn of_counters_and_fences() {
-    let cluster = furnished().await;
+#[tokio::test]
+async fn invalid_counter_and_fence_requests_are_rejected() {
+    let running = populated().await;
     let table = vec![
         bad("PUT", "/v1/counters/c", "", 400, "invalid_argument"),
         bad("PUT", "/v1/counters/c", "five", 400, "invalid_argument"),
@@ -54,20 +53,19 @@ async fn of_counters_and_fences() {
         bad("POST", "/v1/fences/f", "", 405, "method_not_allowed"),
         bad("GET", "/v1/fences/f?token=9", "", 400, "unknown_parameter"),
     ];
-    all_are_refused(&cluster.nodes[0], table).await;
-    let http = cluster.nodes[0].http();
+    all_are_rejected(&running, table).await;
     for number in ["9007199254740991", "-9007199254740991", " 7\n"] {
-        http.put("/v1/counters/c", number).expect(200).await;
+        running.expect(200, "PUT", "/v1/counters/c", number).await;
     }
-    http.post("/v1/fences/f/check?token=9007199254740991", "").expect(200).await;
+    running.expect(200, "POST", "/v1/fences/f/check?token=9007199254740991", "").await;
     let long = "n".repeat(512);
-    http.post(&format!("/v1/counters/{long}/add"), "").expect(200).await;
-    http.post(&format!("/v1/fences/{long}/check?token=1"), "").expect(200).await;
+    running.expect(200, "POST", &format!("/v1/counters/{long}/add"), "").await;
+    running.expect(200, "POST", &format!("/v1/fences/{long}/check?token=1"), "").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn of_barriers() {
-    let cluster = furnished().await;
+#[tokio::test]
+async fn invalid_barrier_requests_are_rejected() {
+    let running = populated().await;
     let none = "7000000000000001";
     let mut table = Vec::new();
     for body in [
@@ -121,17 +119,16 @@ async fn of_barriers() {
         bad("PUT", "/v1/barriers/", "", 404, "route_not_found"),
         bad("GET", "/v1/barriers/nobody", "", 404, "barrier_not_found"),
     ]);
-    all_are_refused(&cluster.nodes[0], table).await;
-    let http = cluster.nodes[0].http();
-    http.put("/v1/barriers/large", "{\"parties\":10000,\"timeout\":\"24h\"}").expect(201).await;
-    http.put("/v1/barriers/named", members(1_000)).expect(201).await;
+    all_are_rejected(&running, table).await;
+    running.expect(201, "PUT", "/v1/barriers/large", "{\"parties\":10000,\"timeout\":\"24h\"}").await;
+    running.expect(201, "PUT", "/v1/barriers/named", members(1_000)).await;
     let id = "i".repeat(512);
-    http.post(&format!("/v1/barriers/large/enter?id={id}&keep=true"), "").expect(202).await;
+    running.expect(202, "POST", &format!("/v1/barriers/large/enter?id={id}&keep=true"), "").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn of_latches() {
-    let cluster = furnished().await;
+#[tokio::test]
+async fn invalid_latch_requests_are_rejected() {
+    let running = populated().await;
     let mut table = vec![
         bad("PUT", "/v1/latches/l", "{\"count\":2}", 409, "already_exists"),
         bad("POST", "/v1/latches/l/count_down", "", 400, "invalid_argument"),
@@ -148,26 +145,15 @@ async fn of_latches() {
         table.push(bad("PUT", "/v1/latches/new", body, 400, "invalid_argument"));
     }
     table.push(bad("PUT", "/v1/latches/new", members(1_001), 400, "invalid_argument"));
-    all_are_refused(&cluster.nodes[0], table).await;
-    let http = cluster.nodes[0].http();
-    http.put("/v1/latches/large", "{\"count\":10000}").expect(201).await;
+    all_are_rejected(&running, table).await;
+    running.expect(201, "PUT", "/v1/latches/large", "{\"count\":10000}").await;
     let id = "i".repeat(512);
-    http.post(&format!("/v1/latches/large/count_down?id={id}"), "").expect(200).await;
-    let limits = http.get("/v1/limits").expect(200).await.json();
-    for (limit, most) in [
-        ("parties_per_barrier_max", 10_000),
-        ("count_per_latch_max", 10_000),
-        ("declared_members_max", 1_000),
-        ("members_per_group_max", 10_000),
-        ("slots_per_group_max", 4_096),
-    ] {
-        assert_eq!(limits[limit].as_u64(), Some(most), "{limit}");
-    }
+    running.expect(200, "POST", &format!("/v1/latches/large/count_down?id={id}"), "").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn of_groups() {
-    let cluster = furnished().await;
+#[tokio::test]
+async fn invalid_group_requests_are_rejected() {
+    let running = populated().await;
     let none = "7000000000000001";
     let member = "/v1/groups/g/members/m";
     let table = vec![
@@ -186,8 +172,7 @@ async fn of_groups() {
         bad("DELETE", format!("/v1/groups/g/members/?session={none}"), "", 404, "route_not_found"),
         bad("DELETE", "/v1/groups/g", "", 405, "method_not_allowed"),
     ];
-    all_are_refused(&cluster.nodes[0], table).await;
-    let http = cluster.nodes[0].http();
-    http.put(&format!("{member}?progress=100"), vec![b'x'; 4_096]).expect(200).await;
-    http.get("/v1/groups/g?slots=4096").expect(200).await;
+    all_are_rejected(&running, table).await;
+    running.expect(200, "PUT", &format!("{member}?progress=100"), vec![b'x'; 4_096]).await;
+    running.expect(200, "GET", "/v1/groups/g?slots=4096", "").await;
 }

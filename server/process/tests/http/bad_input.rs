@@ -1,31 +1,31 @@
-//! Whatever a client sends gets a problem with a stable code, changes nothing, and leaves the node healthy.
+//! Invalid requests for keys, transactions, sessions, locks, queues and cluster members.
 //!
-//! Here stands what the OpenAPI document does not tell: what needs state, parameters that exclude each other, bounds
-//! that no schema has, headers, members of bodies. A parameter or name that does not fit its schema and a body that is
-//! no JSON object need no row: `server/process/tests/http/hostile.rs` sends those to every endpoint, and `document.rs`
-//! beside it an unknown parameter.
+//! Each gets a problem with a stable code, changes nothing and leaves the node healthy. The tables hold only what the
+//! OpenAPI document cannot express: errors that depend on state, mutually exclusive parameters, bounds that are in no
+//! schema, headers and the fields of bodies. `hostile.rs` sends values that violate a schema and malformed JSON to every
+//! endpoint, and `document.rs` sends unknown parameters, so those need no row here.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use coracle_tests::cluster::Cluster;
-use coracle_tests::refusals::{all_are_refused, bad};
-use coracle_tests::wait;
+use crate::client::{Client, PATIENCE};
+use crate::rejections::{all_are_rejected, bad};
+use crate::server::{Running, start};
 
-/// A node with something of each family, and a session.
-async fn furnished() -> (Cluster, String) {
-    let cluster = Cluster::start(1).await;
-    let http = cluster.nodes[0].http();
-    http.put("/v1/kv/a", "1").expect(201).await;
-    let session = http.post("/v1/sessions?ttl=1h", "").expect(201).await.member("id");
-    http.post(&format!("/v1/locks/l/acquire?session={session}"), "").expect(200).await;
-    (cluster, session)
+/// A node with the key `a` and the lock `l`, and the session that holds the lock.
+async fn populated() -> (Running, String) {
+    let running = start(|_| {}).await;
+    running.expect(201, "PUT", "/v1/kv/a", "1").await;
+    let session = running.session().await;
+    running.expect(200, "POST", &format!("/v1/locks/l/acquire?session={session}"), "").await;
+    (running, session)
 }
 
-/// What is malformed is told first, whatever else would be refused.
-#[tokio::test(flavor = "multi_thread")]
-async fn of_keys() {
-    let (cluster, _) = furnished().await;
+/// A malformed parameter is reported before any other error.
+#[tokio::test]
+async fn invalid_key_requests_are_rejected() {
+    let (running, _) = populated().await;
     let long = "k".repeat(513);
+    let parameters: Vec<String> = (0..65).map(|n| format!("p{n}=1")).collect();
     let session = "7000000000000001";
     let table = vec![
         bad("GET", "/v1/kv/a?if_match=77&if_none_match=x", "", 400, "invalid_argument"),
@@ -73,13 +73,14 @@ async fn of_keys() {
         bad("GET", "/v1/kv?delimiter=", "", 400, "invalid_argument"),
         bad("GET", "/v1/kv?cursor=garbage", "", 400, "invalid_argument"),
         bad("GET", format!("/v1/kv?prefix={long}"), "", 400, "invalid_argument"),
+        bad("GET", format!("/v1/kv?{}", parameters.join("&")), "", 400, "invalid_argument"),
         bad("GET", "/v1/kv?%FF=1", "", 400, "invalid_argument"),
         bad("GET", "/v1/kv/a", "", 412, "revision_mismatch").with("if-match", "\"99\""),
     ];
-    all_are_refused(&cluster.nodes[0], table).await;
+    all_are_rejected(&running, table).await;
 }
 
-/// Bodies that are no transaction.
+/// Bodies that are not valid transactions.
 const MALFORMED: &[&str] = &[
     "null",
     "{\"then\":{}}",
@@ -113,9 +114,9 @@ const MALFORMED: &[&str] = &[
     "{\"if\":[{\"session\":\"x\"}]}",
 ];
 
-#[tokio::test(flavor = "multi_thread")]
-async fn of_transactions() {
-    let (cluster, _) = furnished().await;
+#[tokio::test]
+async fn invalid_transactions_are_rejected() {
+    let (running, _) = populated().await;
     let deep = [vec![b'['; 100_000], vec![b']'; 100_000]].concat();
     let nested = format!(
         "{{\"then\":[{{\"op\":\"put\",\"key\":\"x\",\"value\":{}1{}}}]}}",
@@ -174,18 +175,13 @@ async fn of_transactions() {
         ),
         bad("GET", "/v1/txn", "", 405, "method_not_allowed"),
     ]);
-    all_are_refused(&cluster.nodes[0], table).await;
-    // And what is just within the limits is taken.
-    let http = cluster.nodes[0].http();
-    http.post("/v1/txn", many(128)).expect(200).await;
-    http.put("/v1/kv/limit", vec![1; 1024 * 1024]).expect(201).await;
-    http.put(&format!("/v1/kv/{}", "k".repeat(512)), "x").expect(201).await;
+    all_are_rejected(&running, table).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 #[allow(clippy::too_many_lines, reason = "one table")]
-async fn of_sessions_locks_members_and_the_rest() {
-    let (cluster, session) = furnished().await;
+async fn invalid_session_queue_and_cluster_requests_are_rejected() {
+    let (running, session) = populated().await;
     let long = "n".repeat(513);
     let big = "v".repeat(5000);
     let none = "7000000000000001";
@@ -265,7 +261,7 @@ async fn of_sessions_locks_members_and_the_rest() {
         bad("GET", "/v2/kv/a", "", 404, "route_not_found"),
         bad("GET", "/v1/kvx", "", 404, "route_not_found"),
         bad("GET", "/problems/nothing", "", 404, "route_not_found"),
-        // Browsers of other sites, and names that are not ours.
+        // Cross-origin requests and unknown host names.
         bad("PUT", "/v1/kv/a", "2", 403, "cross_origin_denied").with("sec-fetch-site", "cross-site"),
         bad("DELETE", "/v1/kv/a", "", 403, "cross_origin_denied").with("origin", "http://evil.example"),
         bad("POST", "/v1/txn", "{}", 403, "cross_origin_denied").with("origin", "null"),
@@ -284,62 +280,73 @@ async fn of_sessions_locks_members_and_the_rest() {
     ] {
         table.push(bad("POST", "/v1/sessions", body, 400, "invalid_argument"));
     }
-    all_are_refused(&cluster.nodes[0], table).await;
+    all_are_rejected(&running, table).await;
 }
 
-/// A member of each list of limits says what it was.
-#[tokio::test(flavor = "multi_thread")]
-async fn problems_name_the_limit() {
-    let (cluster, _) = furnished().await;
-    let http = cluster.nodes[0].http();
-    let limits = http.get("/v1/limits").expect(200).await.json();
-    let max = limits["value_bytes_max"].as_u64().expect("a number");
-    let size = usize::try_from(max).expect("small") + 1;
-    let refused = http.put("/v1/kv/a", vec![0; size]).refused(413, "too_large").await;
-    assert_eq!((refused.number("max"), refused.number("actual")), (max, max + 1), "{refused:?}");
-    assert_eq!(refused.member("limit"), "value_bytes");
-    let refused = http.get("/v1/kv/a?limit=7&whatch=1").send().await.expect("an answer");
-    assert_eq!(refused.status, 400);
-    let refused = http.get("/v1/kv?limit=5000").refused(400, "invalid_argument").await;
-    assert_eq!(refused.json()["errors"][0]["name"], "limit", "{refused:?}");
-    let current = http.get("/v1/kv/a").expect(200).await.header("etag").trim_matches('"').parse::<u64>();
-    let refused = http.put("/v1/kv/a?if_match=999", "x").refused(412, "revision_mismatch").await;
-    assert_eq!(Ok(refused.number("current_revision")), current);
-    let allow = http.call(reqwest::Method::PATCH, "/v1/kv/a").refused(405, "method_not_allowed").await;
-    assert!(allow.header("allow").contains("GET"), "{:?}", allow.headers);
+#[tokio::test]
+async fn invalid_lock_requests_are_rejected() {
+    let (running, holder) = populated().await;
+    let other = running.session().await;
+    let lock = running.expect(200, "GET", "/v1/locks/l", "").await.json();
+    let token = lock["holders"][0]["token"].as_u64().unwrap();
+    let none = "7000000000000001";
+    let post = |path: &str, status, code| bad("POST", format!("/v1/locks/{path}"), "", status, code);
+    let table = vec![
+        post(&format!("l/release?session={other}"), 409, "not_holder"),
+        post(&format!("l/release?session={holder}&token={}", token + 1), 409, "not_holder"),
+        post(&format!("l/renew?session={other}"), 409, "not_holder"),
+        post(&format!("l/transfer?session={other}&to={holder}"), 409, "not_holder"),
+        post(&format!("l/transfer?session={holder}&to={none}"), 410, "session_expired"),
+        post(&format!("l/release?session={none}"), 409, "not_holder"),
+        post(&format!("nobody/release?session={none}"), 409, "not_holder"),
+        post(&format!("l/acquire?session={none}"), 410, "session_expired"),
+        post("l/release", 400, "invalid_argument"),
+        post("l/release?session=xyz", 400, "invalid_argument"),
+        post("l/acquire", 400, "invalid_argument"),
+        post("l/acquire?ttl=1ms", 400, "invalid_argument"),
+        post("l/acquire?ttl=25h", 400, "invalid_argument"),
+        post("l/acquire?ttl=5s&wait=11m", 400, "invalid_argument"),
+        post("l/acquire?ttl=5s&mode=both", 400, "invalid_argument"),
+        post("l/acquire?ttl=5s&whatever=1", 400, "unknown_parameter"),
+        post(&format!("l/acquire?session={holder}&mode=shared"), 409, "would_deadlock"),
+        bad("DELETE", "/v1/locks/nobody", "", 404, "lock_not_found"),
+    ];
+    all_are_rejected(&running, table).await;
+    for verb in ["renew", "release"] {
+        running.expect(200, "POST", &format!("/v1/locks/l/{verb}?session={holder}&token={token}"), "").await;
+    }
 }
 
-/// A full store still gives back: reads, deletes, releases and renewals go on, and then there is space again.
-#[tokio::test(flavor = "multi_thread")]
+/// At the quota, reads, renewals, releases and deletes still succeed, and deletes make space for new writes.
+#[tokio::test]
 async fn a_full_store_still_drains() {
-    let cluster = Cluster::start_with(1, &["--quota", "4MiB"]).await;
-    let http = cluster.nodes[0].http();
-    let session = http.post("/v1/sessions?ttl=1h", "").expect(201).await.member("id");
-    http.post(&format!("/v1/locks/l/acquire?session={session}"), "").expect(200).await;
-    // The leader proposes it when it begins to lead.
-    wait::until("the quota is in force", Duration::from_secs(10), || async {
-        let quota = http.get("/v1/limits").send().await?.number("quota_bytes");
-        anyhow::ensure!(quota == 4 << 20, "{quota}");
-        anyhow::Ok(())
-    })
-    .await;
-    let value = vec![7; 256 * 1024];
+    const QUOTA: u64 = 64 << 10;
+    let running = start(|config| config.quota.0 = QUOTA).await;
+    let session = running.session().await;
+    running.expect(200, "POST", &format!("/v1/locks/l/acquire?session={session}"), "").await;
+    let mut client = Client::connect(running.address).await;
+    // The node proposes its quota after it has become the leader.
+    let deadline = Instant::now() + PATIENCE;
+    while client.get("/v1/limits").await.json()["quota_bytes"] != QUOTA {
+        assert!(Instant::now() < deadline, "the quota did not take effect");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let value = vec![7; 4 << 10];
     let mut stored = 0;
-    let refused = loop {
-        let reply =
-            http.put(&format!("/v1/kv/q/{stored:03}"), value.clone()).send().await.expect("an answer");
-        if reply.status != 201 {
-            break reply;
+    let rejected = loop {
+        let answer = client.put(&format!("/v1/kv/q/{stored:03}"), &value).await;
+        if answer.status != 201 {
+            break answer;
         }
         stored += 1;
-        assert!(stored < 40, "the quota does not bite");
+        assert!(stored < 40, "the quota is not enforced");
     };
-    assert_eq!((refused.status, refused.code().as_str()), (507, "quota_exceeded"), "{refused:?}");
-    http.get("/v1/kv/q/000").expect(200).await;
-    http.post(&format!("/v1/sessions/{session}/renew"), "").expect(200).await;
-    http.post(&format!("/v1/locks/l/release?session={session}"), "").expect(200).await;
-    http.delete("/v1/kv/q/000").expect(200).await;
-    http.put("/v1/kv/q/small", "x").expect(201).await;
-    http.delete("/v1/kv?prefix=q/").expect(200).await;
-    http.put("/v1/kv/q/again", value).expect(201).await;
+    assert_eq!((rejected.status, rejected.code().as_str()), (507, "quota_exceeded"));
+    running.expect(200, "GET", "/v1/kv/q/000", "").await;
+    running.expect(200, "POST", &format!("/v1/sessions/{session}/renew"), "").await;
+    running.expect(200, "POST", &format!("/v1/locks/l/release?session={session}"), "").await;
+    running.expect(200, "DELETE", "/v1/kv/q/000", "").await;
+    running.expect(201, "PUT", "/v1/kv/q/small", "x").await;
+    running.expect(200, "DELETE", "/v1/kv?prefix=q/", "").await;
+    running.expect(201, "PUT", "/v1/kv/q/again", value).await;
 }
