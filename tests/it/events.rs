@@ -1,11 +1,10 @@
-//! History, paging and the stream of all families.
+//! Paginated lists whose pages come from different nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait::{self, PATIENCE};
-use serde_json::json;
+use coracle_tests::wait;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_show_one_revision_while_writes_go_on() {
@@ -65,108 +64,4 @@ async fn pages_show_one_revision_while_writes_go_on() {
         anyhow::Ok(())
     })
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_past_of_a_key_can_be_read() {
-    let cluster = Cluster::start(1).await;
-    let http = cluster.nodes[0].http();
-    let one = http.put("/v1/kv/h", "one").expect(201).await.revision();
-    let two = http.put("/v1/kv/h", "two").expect(200).await.revision();
-    let gone = http.delete("/v1/kv/h").expect(200).await.revision();
-    let back = http.put("/v1/kv/h", "back").expect(201).await.revision();
-    let at = |revision: u64| http.get(&format!("/v1/kv/h?revision={revision}"));
-    at(one - 1).refused(404, "key_not_found").await;
-    assert_eq!(at(one).expect(200).await.text(), "one");
-    assert_eq!(at(two).expect(200).await.text(), "two");
-    at(gone).refused(404, "key_not_found").await;
-    assert_eq!(at(back).expect(200).await.text(), "back");
-    let list = http.get(&format!("/v1/kv?prefix=h&revision={two}")).expect(200).await.json();
-    assert_eq!(list["items"][0]["value"], "two");
-    let history = http.get("/v1/kv?key=h&history=true").expect(200).await.json();
-    let told: Vec<_> = history["items"]
-        .as_array()
-        .expect("items")
-        .iter()
-        .map(|item| (item["revision"].as_u64(), item["entry"]["value"].clone()))
-        .collect();
-    assert_eq!(
-        told,
-        [
-            (Some(one), json!("one")),
-            (Some(two), json!("two")),
-            (Some(gone), json!(null)),
-            (Some(back), json!("back"))
-        ]
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn all_families_are_on_one_stream() {
-    let cluster = Cluster::start(1).await;
-    let http = cluster.nodes[0].http();
-    let mut all = http.watch("/v1/events?initial=false").await;
-    let mut locks = http.watch("/v1/events?family=locks&prefix=dep").await;
-    all.until("synced", PATIENCE).await;
-    locks.until("synced", PATIENCE).await;
-    http.put("/v1/kv/deploy", "x").expect(201).await;
-    let session = http.post("/v1/sessions?ttl=1m", "").expect(201).await.member("id");
-    http.post(&format!("/v1/locks/other/acquire?session={session}"), "").expect(200).await;
-    http.post(&format!("/v1/locks/deploy/acquire?session={session}"), "").expect(200).await;
-    let mut told = Vec::new();
-    for _ in 0..4 {
-        let change = all.until("change", PATIENCE).await;
-        for event in change["events"].as_array().expect("events") {
-            told.push(format!(
-                "{} {}",
-                event["family"].as_str().unwrap_or(""),
-                event["op"].as_str().unwrap_or("")
-            ));
-        }
-    }
-    assert_eq!(told, ["kv put", "sessions opened", "locks acquired", "locks acquired"]);
-    let change = locks.until("change", PATIENCE).await;
-    assert_eq!(change["events"][0]["name"], "deploy", "{change}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn keys_are_any_bytes() {
-    let cluster = Cluster::start(1).await;
-    let http = cluster.nodes[0].http();
-    let keys = [
-        "a%2Fb",
-        "a//b",
-        "%00",
-        "%FF%FE",
-        "..%2F..%2Fetc",
-        "%F0%9F%98%80",
-        "%D7%A9%D7%9C%D7%95%D7%9D",
-        "%3Cscript%3E",
-        "%1B%5B31m",
-        "a%20b",
-        "a+b",
-        "%25",
-    ];
-    for key in keys {
-        http.put(&format!("/v1/kv/{key}"), key).expect(201).await;
-    }
-    for key in keys {
-        assert_eq!(http.get(&format!("/v1/kv/{key}")).expect(200).await.text(), key);
-        let query = key.replace('+', "%2B");
-        assert_eq!(http.get(&format!("/v1/kv?key={query}")).expect(200).await.text(), key, "?key=");
-    }
-    // The escaped slash and the plain one are the same byte.
-    assert_eq!(http.get("/v1/kv/a/b").expect(200).await.text(), "a%2Fb");
-    assert_eq!(http.get("/v1/kv?count_only=true").expect(200).await.number("count"), keys.len() as u64);
-    let list = http.get("/v1/kv?limit=1000").expect(200).await;
-    assert!(!list.text().contains('\u{1b}') && !list.text().contains('\0'), "control characters in JSON");
-    let metrics = http.get("/metrics").expect(200).await.text();
-    assert!(!metrics.contains("script"), "a key in the metrics");
-    // Values of any bytes come back as they were.
-    let value: Vec<u8> = (0..=255).collect();
-    http.put("/v1/kv/bytes", value.clone()).expect(201).await;
-    let raw = http.get("/v1/kv/bytes").expect(200).await;
-    assert_eq!(raw.body, value);
-    assert_eq!(raw.header("content-type"), "application/octet-stream");
-    assert!(http.get("/v1/kv/bytes?format=json").expect(200).await.json()["value_base64"].is_string());
 }

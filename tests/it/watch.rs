@@ -1,13 +1,12 @@
 //! Watches: every change once, in order, whole, from anywhere, over restarts.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coracle_tests::cluster::Cluster;
-use coracle_tests::http::{Frames, Http};
+use coracle_tests::http::Http;
 use coracle_tests::load::{Load, Shape};
 use coracle_tests::log::Change;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 const SOON: Duration = Duration::from_secs(10);
 
@@ -93,94 +92,6 @@ async fn resumed_over_kills_it_tells_exactly_what_happened() {
     assert_eq!(some.await.expect("no panic"), expected("load/0"));
 }
 
-async fn until_synced(frames: &mut Frames) -> Vec<Value> {
-    let mut before = Vec::new();
-    loop {
-        let frame = frames.next_within(SOON).await.expect("a frame");
-        if frame["type"] == "synced" {
-            return before;
-        }
-        before.push(frame);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_is_one_frame_and_a_snapshot_comes_first() {
-    let cluster = Cluster::start(1).await;
-    let http = cluster.nodes[0].http();
-    http.put("/v1/kv/a/1", "one").expect(201).await;
-    let revision = http.put("/v1/kv/a/2", "two").expect(201).await.revision();
-    let mut frames = http.watch("/v1/kv?prefix=a/&watch=true").await;
-    let before = until_synced(&mut frames).await;
-    assert_eq!(before.len(), 1, "{before:?}");
-    assert_eq!((&before[0]["type"], &before[0]["revision"]), (&json!("snapshot"), &json!(revision)));
-    assert_eq!(before[0]["items"].as_array().map(Vec::len), Some(2));
-    let txn = json!({"then": [
-        {"op": "put", "key": "a/1", "value": "uno"}, {"op": "delete", "key": "a/2"},
-        {"op": "put", "key": "a/3", "value": "tres"}, {"op": "put", "key": "elsewhere", "value": "x"},
-    ]});
-    let done = http.post("/v1/txn", txn.to_string()).expect(200).await;
-    let frame = frames.next().await.expect("a frame");
-    assert_eq!((&frame["type"], &frame["revision"]), (&json!("change"), &json!(done.number("revision"))));
-    let events = frame["events"].as_array().expect("events");
-    let told: Vec<(&str, &str)> = events
-        .iter()
-        .map(|event| (event["op"].as_str().unwrap_or(""), event["key"].as_str().unwrap_or("")))
-        .collect();
-    assert_eq!(
-        told.iter().copied().collect::<BTreeSet<_>>(),
-        BTreeSet::from([("put", "a/1"), ("delete", "a/2"), ("put", "a/3")])
-    );
-    assert_eq!(events[0]["previous_revision"], json!(revision - 1), "{frame}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn what_is_compacted_is_told_as_a_gap() {
-    let cluster = Cluster::start(1).await;
-    let http = cluster.nodes[0].http();
-    for n in 0..20 {
-        http.put("/v1/kv/k", n.to_string()).send().await.expect("an answer");
-    }
-    let newest = http.get("/v1/kv/k").expect(200).await.revision();
-    let compacted =
-        http.post(&format!("/v1/maintenance/compact?revision={}", newest - 5), "").expect(200).await;
-    let oldest = compacted.number("compact_revision");
-    assert_eq!(oldest, newest - 5);
-    http.get("/v1/kv?prefix=k&watch=true&after=2&on_gap=error").refused(410, "compacted").await;
-    http.get("/v1/kv/k?revision=2").refused(410, "compacted").await;
-    http.get(&format!("/v1/kv/k?revision={}", newest + 100)).refused(400, "invalid_argument").await;
-    let mut frames = http.watch("/v1/kv?prefix=k&watch=true&after=2").await;
-    let before = until_synced(&mut frames).await;
-    assert_eq!(
-        (&before[0]["type"], &before[0]["from"], &before[0]["to"]),
-        (&json!("gap"), &json!(2), &json!(oldest))
-    );
-    assert_eq!(before[1]["type"], "snapshot", "{before:?}");
-    assert_eq!(before[1]["items"][0]["value"], "19");
-    // From the edge of what is left it is exact.
-    let mut frames = http.watch(&format!("/v1/kv?prefix=k&watch=true&after={oldest}&on_gap=error")).await;
-    let revisions: Vec<u64> =
-        until_synced(&mut frames).await.iter().filter_map(|frame| frame["revision"].as_u64()).collect();
-    assert_eq!(revisions, (oldest + 1..=newest).collect::<Vec<_>>());
-    assert_eq!(http.get(&format!("/v1/kv/k?revision={oldest}")).expect(200).await.text(), "14");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn from_the_future_it_waits_until_then() {
-    let cluster = Cluster::start(1).await;
-    let http = cluster.nodes[0].http();
-    let now = http.put("/v1/kv/k", "0").expect(201).await.revision();
-    let mut frames =
-        http.watch(&format!("/v1/kv?prefix=k&watch=true&after={}&initial=false&heartbeat=1s", now + 2)).await;
-    for n in 1..=4 {
-        http.put("/v1/kv/k", n.to_string()).expect(200).await;
-    }
-    for revision in [now + 3, now + 4] {
-        let change = frames.until("change", SOON).await;
-        assert_eq!(change["revision"], revision, "{change}");
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quiet_prefix_has_progress_also_on_followers() {
     let cluster = Cluster::start(3).await;
@@ -197,25 +108,6 @@ async fn a_quiet_prefix_has_progress_also_on_followers() {
             }
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn server_sent_events_resume_by_their_id() {
-    let cluster = Cluster::start(1).await;
-    let http = cluster.nodes[0].http();
-    let first = http.put("/v1/kv/s", "one").expect(201).await.revision();
-    let second = http.put("/v1/kv/s", "two\nlines").expect(200).await.revision();
-    let address = cluster.nodes[0].address();
-    let request = format!(
-        "GET /v1/kv?prefix=s&watch=true&limit=2 HTTP/1.1\r\nHost: {address}\r\nAccept: text/event-stream\r\nLast-Event-ID: {first}\r\nConnection: close\r\n\r\n"
-    );
-    let answer = coracle_tests::raw::exchange(&address, request.as_bytes(), Duration::from_secs(3)).await;
-    let text = answer.text();
-    assert!(text.contains("content-type: text/event-stream"), "{text}");
-    assert!(text.contains(&format!("event: change\nid: {second}\ndata: {{")), "{text}");
-    assert!(!text.contains(&format!("id: {first}\n")), "{text}");
-    assert!(text.contains("event: bye"), "{text}");
-    assert!(text.contains("retry: "), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -255,40 +147,4 @@ async fn a_long_poll_answers_with_the_change_or_with_304() {
     let poll = tokio::spawn(http.get(&format!("/v1/kv/p?wait=30s&after={changed}")).patience(SOON).send());
     http.delete("/v1/kv/p").expect(200).await;
     assert_eq!(poll.await.expect("no panic").expect("an answer").code(), "key_not_found");
-}
-
-/// A reader that does not read costs the others nothing, and is told when it has missed something.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_slow_reader_is_told_that_it_lagged() {
-    let cluster = Cluster::start_with(1, &["--history-count", "200", "--history-age", "1s"]).await;
-    let http = cluster.nodes[0].http();
-    let mut slow = http.watch("/v1/kv?prefix=s&watch=true&initial=false").await;
-    let synced = slow.until("synced", SOON).await["revision"].as_u64().expect("a revision");
-    let value = "x".repeat(60_000);
-    let before = cluster.nodes[0].resident_bytes();
-    for n in 0..600 {
-        http.put(&format!("/v1/kv/s{}", n % 10), value.clone()).send().await.expect("an answer");
-    }
-    let grown = cluster.nodes[0].resident_bytes().saturating_sub(before);
-    println!("{} MiB more for a slow reader and 36 MB of writes", grown >> 20);
-    let (mut last, mut lagged) = (synced, false);
-    while let Some(frame) = slow.next().await {
-        let revision = frame["revision"].as_u64().expect("a revision");
-        match frame["type"].as_str() {
-            Some("change") => {
-                assert_eq!(revision, last + 1, "a silent gap");
-                last = revision;
-            }
-            Some("lagged") => {
-                assert_eq!(revision, last, "the safe revision is the last one told");
-                lagged = true;
-            }
-            Some("progress") => last = revision,
-            _ => panic!("{frame}"),
-        }
-        if last == synced + 600 {
-            break;
-        }
-    }
-    assert!(lagged, "the history of 200 changes was passed, yet it saw all 600");
 }

@@ -46,7 +46,12 @@ fn run_file(name: &str) {
     let text = std::fs::read_to_string(&path).unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let actual = runtime.block_on(async {
-        let running = start(|config| config.request_timeout = "5s".parse().unwrap()).await;
+        let running = start(|config| {
+            config.request_timeout = "5s".parse().unwrap();
+            // A file that begins with streams leaves the connection below unused while the schemas compile.
+            config.header_timeout = "2m".parse().unwrap();
+        })
+        .await;
         let client = Client::connect(running.address).await;
         let mut talk = Talk {
             running,
@@ -309,6 +314,7 @@ conversations! {
     locks
     lock_line
     lock_claims
+    lock_handover
     semaphores
     lowered
     elections

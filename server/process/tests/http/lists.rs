@@ -181,3 +181,27 @@ async fn a_long_snapshot_comes_in_chunks_of_one_revision() {
         while frames.frame().await["type"] != "synced" {}
     }
 }
+
+#[tokio::test]
+async fn locks_with_escaped_names_are_listed_in_order_and_watched_by_name() {
+    let running = start(|_| {}).await;
+    let session = running.session().await;
+    let post = async |path: &str| {
+        running.expect(200, "POST", &format!("/v1/locks/{path}?session={session}"), "").await;
+    };
+    for name in ["%61", "b%2Fc", "%C3%BC%20%C3%B6", "z%25zz"] {
+        post(&format!("{name}/acquire")).await;
+    }
+    let mut client = Client::connect(running.address).await;
+    let listed = items(&pages(&mut client, "/v1/locks?limit=2", &mut |_| Vec::new()).await);
+    let names: Vec<_> = listed.iter().map(|lock| lock["name"].as_str().unwrap()).collect();
+    assert_eq!(names, ["a", "b/c", "z%zz", "ü ö"]);
+
+    let mut watch = Frames::open(running.address, "GET", "/v1/locks/a?watch=true", &[]).await;
+    assert_eq!(watch.frame().await["items"][0]["holders"][0]["session"], session);
+    assert_eq!(watch.frame().await["type"], "synced");
+    post("b%2Fc/release").await;
+    post("a/release").await;
+    let event = &watch.news().await["events"][0];
+    assert_eq!((&event["op"], &event["name"]), (&json!("released"), &json!("a")));
+}

@@ -146,3 +146,41 @@ async fn a_transaction_passes_a_delivery_on_once() {
     let items = &client.post("/v1/queues/q/receive?max=9", b"").await.json()["items"];
     assert_eq!((&items[0]["headers"], items.get(1)), (&json!({"trace":"7"}), None));
 }
+
+#[tokio::test]
+async fn keys_and_values_can_contain_any_bytes() {
+    let running = start(|_| {}).await;
+    let get = async |path: &str| running.expect(200, "GET", path, "").await;
+    let keys = [
+        "a%2Fb",
+        "a//b",
+        "%00",
+        "%FF%FE",
+        "..%2F..%2Fetc",
+        "%F0%9F%98%80",
+        "%D7%A9%D7%9C%D7%95%D7%9D",
+        "%3Cscript%3E",
+        "%1B%5B31m",
+        "a%20b",
+        "a+b",
+        "%25",
+    ];
+    for key in keys {
+        running.expect(201, "PUT", &format!("/v1/kv/{key}"), key).await;
+    }
+    for key in keys {
+        assert_eq!(get(&format!("/v1/kv/{key}")).await.text(), key);
+        assert_eq!(get(&format!("/v1/kv?key={}", key.replace('+', "%2B"))).await.text(), key, "?key=");
+    }
+    assert_eq!(get("/v1/kv/a/b").await.text(), "a%2Fb", "an escaped slash is the same byte as a plain one");
+    assert_eq!(get("/v1/kv?count_only=true").await.json()["count"], keys.len());
+    let list = get("/v1/kv?limit=1000").await.text();
+    assert!(!list.contains(['\u{1b}', '\0']), "unescaped control characters in JSON");
+    assert!(!get("/metrics").await.text().contains("script"), "a key appears in the metrics");
+
+    let value: Vec<u8> = (0..=255).collect();
+    running.expect(201, "PUT", "/v1/kv/bytes", value.clone()).await;
+    let raw = get("/v1/kv/bytes").await;
+    assert_eq!((&raw.body, raw.header("content-type")), (&value, Some("application/octet-stream")));
+    assert!(get("/v1/kv/bytes?format=json").await.json()["value_base64"].is_string());
+}

@@ -1,8 +1,8 @@
 //! Streams over time: heartbeats, slow readers, shutdown.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crate::client::{Client, Frames};
+use crate::client::{Client, Frames, PATIENCE};
 use crate::server::start;
 
 #[tokio::test]
@@ -95,6 +95,42 @@ async fn a_reader_too_slow_for_history_is_told_and_resumes() {
     let gap = again.frame().await;
     assert_eq!((&gap["type"], &gap["from"]), (&"gap".into(), &last.into()));
     assert_eq!(again.frame().await["type"], "snapshot");
+}
+
+#[tokio::test]
+async fn history_beyond_the_configured_count_is_compacted_automatically() {
+    let running = start(|config| config.history_count = 5).await;
+    let mut client = Client::connect(running.address).await;
+    for n in 0..10 {
+        assert_eq!(client.put(&format!("/v1/kv/k{n}"), b"x").await.status, 201);
+    }
+    let deadline = Instant::now() + PATIENCE;
+    while client.get("/v1/cluster").await.json()["compact_revision"] != 5 {
+        assert!(Instant::now() < deadline, "the history was not compacted to five changes");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let mut watch = Frames::open(running.address, "GET", "/v1/kv?watch=true&after=1", &[]).await;
+    assert_eq!(watch.frame().await, serde_json::json!({"type": "gap", "from": 1, "to": 5}));
+}
+
+#[tokio::test]
+async fn a_watch_from_a_future_revision_skips_the_changes_up_to_it() {
+    let running = start(|_| {}).await;
+    let now = running.expect(201, "PUT", "/v1/kv/k", "0").await.json()["revision"].as_u64().unwrap();
+    let path = format!("/v1/kv?prefix=k&watch=true&after={}&initial=false&heartbeat=1s", now + 2);
+    let mut watch = Frames::open(running.address, "GET", &path, &[]).await;
+    assert_eq!(watch.head.status, 200);
+    for n in 1..=4 {
+        running.expect(200, "PUT", "/v1/kv/k", n.to_string()).await;
+    }
+    let mut revisions = Vec::new();
+    while revisions.len() < 2 {
+        let frame = watch.frame().await;
+        if frame["type"] == "change" {
+            revisions.push(frame["revision"].clone());
+        }
+    }
+    assert_eq!(revisions, [now + 3, now + 4]);
 }
 
 /// What nobody takes is dropped when there is too much of it, and made again for whoever reads on.
@@ -221,7 +257,7 @@ async fn a_stopping_node_says_bye_and_answers_who_waits() {
     poll.send(&crate::client::request("GET", "/v1/kv/none?wait=60s", &[], b"")).await;
     running.until_parked(2).await;
 
-    let began = std::time::Instant::now();
+    let began = Instant::now();
     running.server.stop().await;
     assert!(began.elapsed() < Duration::from_secs(30), "{:?}", began.elapsed());
     let frame = loop {
