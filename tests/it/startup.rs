@@ -30,18 +30,6 @@ async fn a_second_process_on_the_same_directory_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_taken_port_is_named() {
-    for peer in [false, true] {
-        let mut cluster = Cluster::prepare(1);
-        let port = if peer { cluster.nodes[0].peer } else { cluster.nodes[0].listen };
-        let _taken = TcpListener::bind(("127.0.0.1", port)).expect("ours");
-        let said = cluster.nodes[0].refuses_to_start().await;
-        assert!(said.contains(&port.to_string()), "{said}");
-        assert!(said.to_lowercase().contains("in use"), "{said}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_newer_format_is_refused() {
     let mut cluster = Cluster::start(1).await;
     cluster.nodes[0].terminate().await;
@@ -107,21 +95,6 @@ fn bad_settings_are_named_with_their_origin() {
         assert!(!said.contains("panicked"), "{said}");
     }
     assert!(!data.exists(), "a refused start leaves nothing");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn certificates_that_cannot_be_read_are_named() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let nonsense = folder.path().join("nonsense.pem");
-    fs::write(&nonsense, "nonsense").expect("written");
-    let path = nonsense.to_str().expect("text");
-    for arguments in
-        [["--tls-cert", path, "--tls-key", path], ["--tls-cert", "/nowhere.pem", "--tls-key", "/nowhere.pem"]]
-    {
-        let mut node = Node::new("n1", folder.path()).with(&arguments);
-        let said = node.refuses_to_start().await;
-        assert!(said.contains(arguments[1]), "{said}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -79,21 +79,11 @@ async fn curl_talks_with_certificates() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn client_certificates_are_none_optional_or_required() {
-    for auth in ["none", "optional", "required"] {
-        let (cluster, ca) = start(auth).await;
-        let port = cluster.nodes[0].listen;
-        let other = Authority::new(&cluster.folder().join("other"), "theirs");
-        let answers = |identity: Option<Identity>| {
-            let http = client(port, &ca, identity.as_ref());
-            async move { http.get("/livez").send().await.is_ok_and(|reply| reply.status == 200) }
-        };
-        assert_eq!(answers(None).await, auth != "required", "{auth}: none");
-        assert!(answers(Some(ca.issue("ann"))).await, "{auth}: ours");
-        // Where none is asked for none is sent.
-        assert_eq!(answers(Some(other.issue("eve"))).await, auth == "none", "{auth}: of another authority");
-        assert_eq!(answers(Some(ca.issue_expired("old"))).await, auth == "none", "{auth}: expired");
-    }
+async fn curl_speaks_http2_without_tls() {
+    let cluster = Cluster::start(1).await;
+    let url = format!("{}/livez", cluster.nodes[0].url());
+    let output = curl(&["--http2-prior-knowledge", "-w", "%{http_code} %{http_version}", &url]);
+    assert_eq!(output, (true, "ok\n200 2".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,23 +100,6 @@ async fn plain_and_tls_on_the_wrong_port_do_no_harm() {
     plain.nodes[0].http().get("/livez").expect(200).await;
     // Every request of an idempotency key belongs to who sent it; here nobody is named.
     assert!(!secure.nodes[0].log().contains("panicked") && !plain.nodes[0].log().contains("panicked"));
-}
-
-/// Two people use the same Idempotency-Key: each has their own.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_names_its_principal() {
-    let (cluster, ca) = start("required").await;
-    let port = cluster.nodes[0].listen;
-    for (name, value) in [("ann", "1"), ("bob", "2")] {
-        let http = client(port, &ca, Some(&ca.issue(name)));
-        let reply =
-            http.put("/v1/kv/shared", value).header("idempotency-key", "k").send().await.expect("an answer");
-        assert!(reply.status < 300 && reply.header("idempotency-replayed").is_empty(), "{name}: {reply:?}");
-    }
-    let http = client(port, &ca, Some(&ca.issue("ann")));
-    let again = http.put("/v1/kv/shared", "1").header("idempotency-key", "k").expect(201).await;
-    assert_eq!(again.header("idempotency-replayed"), "true");
-    assert_eq!(http.get("/v1/kv/shared").expect(200).await.text(), "2");
 }
 
 fn peers(identity: &Identity, ca: &Authority) -> Vec<String> {

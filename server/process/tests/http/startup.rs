@@ -26,13 +26,13 @@ async fn refused(config: Config) -> String {
 async fn taken_ports_and_directories_are_named() {
     let running = start(|_| {}).await;
     let directory = tempfile::tempdir().unwrap();
-    let mut taken = config(directory.path());
-    taken.listen = running.address;
-    let error = refused(taken).await;
-    assert!(
-        error.contains("cannot listen for clients") && error.contains(&running.address.to_string()),
-        "{error}"
-    );
+    for port in ["clients", "peers"] {
+        let mut taken = config(directory.path());
+        *(if port == "peers" { &mut taken.peer_listen } else { &mut taken.listen }) = running.address;
+        let error = refused(taken).await;
+        let expected = format!("cannot listen for {port} on {}", running.address);
+        assert!(error.contains(&expected) && error.contains("in use"), "{error}");
+    }
 
     let first = Server::start(config(directory.path())).await.unwrap();
     let error = refused(config(directory.path())).await;
@@ -45,6 +45,17 @@ async fn taken_ports_and_directories_are_named() {
     let error = refused(config(foreign.path())).await;
     assert!(error.contains("data"), "{error}");
     assert_eq!(std::fs::read_dir(foreign.path().join("data")).unwrap().count(), 1, "nothing was added");
+}
+
+#[tokio::test]
+async fn a_new_node_reports_its_name_role_and_member_id() {
+    let running = start(|config| config.name = "n1".into()).await;
+    let status = running.expect(200, "GET", "/v1/cluster", "").await.json();
+    assert_eq!(status["role"], "voter");
+    assert_eq!(running.expect(200, "GET", "/v1/members", "").await.json()["items"][0]["name"], "n1");
+    running.expect(201, "PUT", "/v1/kv/k", "x").await;
+    let read = running.expect(200, "GET", "/v1/kv/k", "").await;
+    assert_eq!(read.header("coracle-member"), Some(status["member_id"].as_str().unwrap()));
 }
 
 #[tokio::test]

@@ -31,8 +31,14 @@ impl Authority {
 
     /// Certificate and key in PEM.
     fn sign(&self, name: &str) -> (String, String) {
+        self.sign_until(name, 4000)
+    }
+
+    /// The same for a certificate that expires at the beginning of `year`.
+    fn sign_until(&self, name: &str, year: i32) -> (String, String) {
         let mut params =
             CertificateParams::new(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
         params.distinguished_name.push(DnType::CommonName, name);
         let key = KeyPair::generate().unwrap();
         (params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem())
@@ -41,7 +47,7 @@ impl Authority {
     fn connector(&self, client: Option<(&str, &str)>, protocols: &[&[u8]]) -> TlsConnector {
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = coracle_tls::provider();
         let builder = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -127,13 +133,43 @@ async fn certificates_are_optional_and_name_the_principal() {
     let running = secure(&authority, directory.path(), ClientAuth::Optional).await;
     let (certificate, key) = authority.sign("ann");
     let ann = authority.connector(Some((&certificate, &key)), &[]);
+    let (certificate, key) = authority.sign("bob");
+    let bob = authority.connector(Some((&certificate, &key)), &[]);
     let nobody = authority.connector(None, &[]);
     let put = |connector, value: &'static [u8]| ask(running.address, connector, "PUT", "/v1/kv/k", value);
     assert!(put(&ann, b"1").await.starts_with("HTTP/1.1 201"));
     // Idempotency keys belong to who sends them: the same key of another principal is another call.
     assert!(put(&nobody, b"2").await.starts_with("HTTP/1.1 200"));
-    assert!(put(&ann, b"1").await.contains("idempotency-replayed: true"));
+    let other = put(&bob, b"bob").await;
+    assert!(other.starts_with("HTTP/1.1 200") && !other.contains("idempotency-replayed"), "{other}");
+    let again = put(&ann, b"1").await;
+    assert!(again.starts_with("HTTP/1.1 201") && again.contains("idempotency-replayed: true"), "{again}");
     assert!(put(&ann, b"3").await.starts_with("HTTP/1.1 422"));
+    assert!(ask(running.address, &ann, "GET", "/v1/kv/k", b"").await.ends_with("\r\n\r\nbob"));
+}
+
+#[tokio::test]
+async fn client_certificates_are_checked_according_to_the_mode() {
+    let (authority, foreign) = (Authority::new(), Authority::new());
+    let presenting =
+        |(certificate, key): (String, String)| authority.connector(Some((&certificate, &key)), &[]);
+    for (mode, auth) in
+        [("none", ClientAuth::None), ("optional", ClientAuth::Optional), ("required", ClientAuth::Required)]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let running = secure(&authority, directory.path(), auth).await;
+        // A client sends its certificate only if the server requests one.
+        let ignored = auth == ClientAuth::None;
+        for (case, connector, accepted) in [
+            ("no certificate", authority.connector(None, &[]), auth != ClientAuth::Required),
+            ("valid", presenting(authority.sign("ann")), true),
+            ("another CA", presenting(foreign.sign("eve")), ignored),
+            ("expired", presenting(authority.sign_until("old", 2001)), ignored),
+        ] {
+            let answer = ask(running.address, &connector, "GET", "/livez", b"").await;
+            assert_eq!(answer.starts_with("HTTP/1.1 200"), accepted, "{mode}, {case}: {answer}");
+        }
+    }
 }
 
 #[tokio::test]
@@ -206,15 +242,20 @@ async fn required_certificates_are_required() {
 #[tokio::test]
 async fn wrong_files_are_named() {
     let directory = tempfile::tempdir().unwrap();
-    let missing = directory.path().join("none.pem");
-    let mut config = coracle_server::Config::default();
-    config.data = directory.path().join("data");
-    (config.tls_cert, config.tls_key) = (Some(missing.clone()), Some(missing.clone()));
-    let Err(error) = coracle_server::Server::start(config).await else {
-        panic!("started without a certificate")
-    };
-    assert!(error.to_string().contains("none.pem"), "{error}");
-    assert!(!directory.path().join("data").exists(), "nothing was changed");
+    std::fs::write(directory.path().join("nonsense.pem"), "nonsense").unwrap();
+    for name in ["missing.pem", "nonsense.pem"] {
+        let file = directory.path().join(name);
+        let mut config = coracle_server::Config::default();
+        config.data = directory.path().join("data");
+        config.listen = "127.0.0.1:0".parse().unwrap();
+        config.peer_listen = config.listen;
+        (config.tls_cert, config.tls_key) = (Some(file.clone()), Some(file.clone()));
+        let Err(error) = coracle_server::Server::start(config).await else {
+            panic!("started without a certificate")
+        };
+        assert!(error.to_string().contains(file.to_str().unwrap()), "{error}");
+        assert!(!directory.path().join("data").exists(), "nothing was changed");
+    }
 }
 
 async fn over_h2(io: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static) {
