@@ -92,10 +92,20 @@ impl Problem {
         self
     }
 
+    /// The code as the server sent it, such as `lock_held`, even if [`Code`] has no variant for it.
+    /// It is `unrecognised` if the response had no code.
+    #[must_use]
+    pub fn code_name(&self) -> &str {
+        match (self.code, self.extra.get("code")) {
+            (Code::Unrecognised, Some(Value::String(name))) => name,
+            (code, _) => code.as_str(),
+        }
+    }
+
     /// `/problems/lock_held`
     #[must_use]
     pub fn type_uri(&self) -> String {
-        format!("/problems/{}", self.code)
+        format!("/problems/{}", self.code_name())
     }
 
     /// The problem in an error answer of any server: a body that is no problem (a proxy's page, an empty
@@ -159,7 +169,7 @@ fn implied_by_status(status: u16) -> (Retry, Effect) {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named = self.extra.get("code").and_then(Value::as_str).unwrap_or(self.code.as_str());
+        let named = self.code_name();
         if self.detail.is_empty() {
             write!(f, "{named}: {}", self.title)
         } else {
@@ -176,7 +186,7 @@ impl Serialize for Problem {
         map.serialize_entry("type", &self.type_uri())?;
         map.serialize_entry("title", &self.title)?;
         map.serialize_entry("status", &self.status)?;
-        map.serialize_entry("code", &self.code)?;
+        map.serialize_entry("code", self.code_name())?;
         map.serialize_entry("retry", &self.retry)?;
         map.serialize_entry("effect", &self.effect)?;
         map.serialize_entry("detail", &self.detail)?;
@@ -226,6 +236,19 @@ mod tests {
         let problem = Problem::invalid("query", "wait", "longer than 10m");
         assert_eq!(problem.detail, "longer than 10m in=query name=wait");
         assert_eq!(problem.extra["errors"], json!([{"in":"query","name":"wait","detail":"longer than 10m"}]));
+    }
+
+    /// New codes reach callers as `Unrecognised`, so nothing else about them may be lost.
+    #[test]
+    fn an_unknown_code_survives_parsing_and_serializing() {
+        let body = r#"{"type":"/problems/of_the_future","title":"New","status":409,"code":"of_the_future","retry":"other_node","effect":"unknown","detail":"x=1","x":1}"#;
+        let problem = Problem::parse(409, body.as_bytes());
+        assert_eq!((problem.code, problem.code_name()), (Code::Unrecognised, "of_the_future"));
+        assert_eq!((problem.status, problem.retry, problem.effect), (409, Retry::OtherNode, Effect::Unknown));
+        assert_eq!(serde_json::to_string(&problem).unwrap(), body);
+
+        assert_eq!(Problem::new(Code::LockHeld, "").code_name(), "lock_held");
+        assert_eq!(Problem::parse(502, br#"{"code":7}"#).code_name(), "unrecognised");
     }
 
     #[test]
