@@ -1,7 +1,9 @@
 //! Problem codes: every reason for which a request can fail, with its status and what to do about it.
 //!
-//! Codes are append-only. Adding one: one row in the table below, one line in the golden list, one page
-//! `docs/problems/<code>.md`.
+//! A released code keeps its text and meaning. [`Code`] is exhaustive, so it never gains a variant: a new code
+//! belongs in its `#[non_exhaustive]` successor, as ADR 0032 describes, and needs a line in the golden list and a
+//! page `docs/problems/<code>.md`. A program that uses [`Code`] sees a new code as [`Code::Unrecognised`], with the
+//! server's status, `retry` and `effect`, and gets its text from [`crate::Problem::code_name`].
 
 use std::fmt;
 use std::str::FromStr;

@@ -139,7 +139,7 @@ fn arrows_point_one_way() {
             }
         }
     }
-    let members: BTreeSet<String> = manifests().into_iter().filter(|folder| !folder.is_empty()).collect();
+    let members: BTreeSet<String> = workspace_members().collect();
     let listed: BTreeSet<String> = ARROWS.iter().map(|(folder, _)| (*folder).to_owned()).collect();
     for folder in members.symmetric_difference(&listed) {
         writeln!(wrong, "{folder} is not both a crate and listed here").unwrap();
@@ -323,7 +323,7 @@ fn nothing_names_the_machine_it_was_made_on() {
         concat!("proxy.golang", ".org"),
     ];
     let mut wrong = String::new();
-    for path in tracked(|path| path != "Cargo.lock") {
+    for path in tracked(|path| !path.ends_with("Cargo.lock")) {
         let bytes = std::fs::read(root().join(&path)).unwrap();
         for (number, line) in String::from_utf8_lossy(&bytes).lines().enumerate() {
             for word in words.iter().filter(|word| line.contains(**word)) {
@@ -337,7 +337,7 @@ fn nothing_names_the_machine_it_was_made_on() {
 #[test]
 fn every_crate_takes_the_lints_and_versions_of_the_workspace() {
     let mut wrong = String::new();
-    for folder in manifests().into_iter().filter(|folder| !folder.is_empty()) {
+    for folder in workspace_members() {
         let manifest = read(&format!("{folder}/Cargo.toml"));
         if !manifest.contains("[lints]\nworkspace = true") {
             writeln!(wrong, "{folder} does not take the lints of the workspace").unwrap();
@@ -349,6 +349,11 @@ fn every_crate_takes_the_lints_and_versions_of_the_workspace() {
         }
     }
     none(&wrong);
+}
+
+/// The folders of the workspace's crates. The API compatibility check is a separate workspace.
+fn workspace_members() -> impl Iterator<Item = String> {
+    manifests().into_iter().filter(|folder| !folder.is_empty() && folder != "tests/api-compat")
 }
 
 /// `lock_held` of the row `LockHeld "lock_held" 409 …`.
