@@ -1,15 +1,13 @@
-//! Every example in its short form, as its README says to run it. One after the other: each starts a cluster.
+//! Every example in its short form, as its README says to run it.
 
-use std::io::Write;
+#[path = "../../tests/src/skip.rs"]
+mod skip;
+
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use coracle_examples::{coracle_binary, installed};
 
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-
 fn passes(program: &str, arguments: &[&str]) {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let coracle = coracle_binary().expect("the program under test is built");
     let output =
         Command::new(program).args(arguments).env("CORACLE_BIN", coracle).output().expect("it starts");
@@ -33,16 +31,11 @@ fn a_contended_file_stays_whole() {
     passes(env!("CARGO_BIN_EXE_distributed_lock"), &["--short"]);
 }
 
-/// Examples with programs of others: run wherever those are installed. Where `CORACLE_ALL_EXAMPLES` is set, as in CI, one that
-/// is missing is a failure; elsewhere the test says, past the capture of its output, that it has shown nothing.
+/// Runs an example that needs the third-party program `peer`, or reports a skipped test.
 fn passes_with(peer: &str, program: &str) {
     match installed(peer) {
         Ok(_) => passes(program, &["--short"]),
-        Err(error) if std::env::var_os("CORACLE_ALL_EXAMPLES").is_some() => panic!("{error:#}"),
-        Err(error) => {
-            let line = format!("\n*** SKIPPED, nothing was tested: {program}: {error:#}\n");
-            std::io::stderr().write_all(line.as_bytes()).expect("stderr");
-        }
+        Err(error) => skip::missing(&format!("{peer} ({error:#})")),
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::files;
+use coracle_tests::seed;
 use coracle_tests::wait;
 
 /// One node with some keys, killed.
@@ -139,7 +140,7 @@ async fn no_flipped_byte_is_served() {
     for round in 0..16 {
         files::restore(&copy, cluster.nodes[0].data());
         let path = &all[round % all.len()];
-        let offset = rand::random_range(0..files::written(path));
+        let offset = usize::try_from(seed::next_in(0..files::written(path) as u64)).expect("an offset");
         let place = cluster.nodes[0].data().join(path.strip_prefix(&copy).expect("in the copy"));
         files::flip(&place, offset);
         println!("flipped {offset} of {}", place.display());

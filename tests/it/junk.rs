@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::raw;
+use coracle_tests::seed;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use tokio::io::AsyncWriteExt;
@@ -20,7 +21,7 @@ fn junk(random: &mut StdRng, longest: usize) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn on_both_ports_is_survived() {
     let mut cluster = Cluster::start(3).await;
-    let seed = rand::random();
+    let seed = seed::of_run();
     println!("seed {seed}");
     let mut random = StdRng::seed_from_u64(seed);
     cluster.nodes[0].http().put("/v1/kv/a", "1").expect(201).await;

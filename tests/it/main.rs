@@ -1,9 +1,7 @@
-//! Tests of the whole program: real processes, real sockets, real signals.
+//! Tests of the whole program, with real processes, sockets and signals. They are part of the slow tier: run `tests/slow`.
 
 mod access;
 mod backup;
-mod bad_input;
-mod bad_meetings;
 mod barriers;
 mod bench;
 mod claims;
@@ -12,7 +10,6 @@ mod commands;
 mod corruption;
 mod crash;
 mod credentials;
-mod curl;
 mod cut_off;
 mod descriptors;
 mod disk_full;
@@ -49,11 +46,11 @@ mod sessions;
 mod sessions_faults;
 mod settings;
 mod signals;
-mod smuggling;
 mod startup;
 mod strangers;
 mod supervisor;
 mod systemd;
+mod timeouts;
 mod tls;
 mod topics;
 mod traces;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::Http;
 use coracle_tests::rounds::Rounds;
+use coracle_tests::seed;
 use coracle_tests::wait;
 
 const WRITERS: usize = 64;
@@ -98,7 +99,7 @@ async fn a_leader_answers_nothing_from_before_its_successor() {
             });
         }
         // As long as an election takes, and a little: the time itself is the fault.
-        for _ in 0..rand::random_range(75..125) {
+        for _ in 0..seed::next_in(75..125) {
             answers.push(tokio::spawn(read(old.clone(), told.clone())));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

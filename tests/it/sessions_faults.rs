@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::Http;
 use coracle_tests::rounds::Rounds;
+use coracle_tests::seed;
 use serde_json::Value;
 
 const TTL: Duration = Duration::from_secs(3);
@@ -37,7 +38,7 @@ async fn keep(
             Ok(reply) if reply.status == 410 => return Kept { session, sent, told: Some(Instant::now()) },
             _ => node = (node + 1) % nodes.len(),
         }
-        tokio::time::sleep(Duration::from_millis(rand::random_range(20..700))).await;
+        tokio::time::sleep(Duration::from_millis(seed::next_in(20..700))).await;
     }
     Kept { session, sent, told: None }
 }
@@ -83,11 +84,11 @@ async fn end_never_early_and_never_live_on() {
         let leader = cluster.leader().await;
         if rounds.begun().is_multiple_of(2) {
             cluster.nodes[leader].kill9();
-            tokio::time::sleep(Duration::from_millis(rand::random_range(0..3000))).await;
+            tokio::time::sleep(Duration::from_millis(seed::next_in(0..3000))).await;
             cluster.nodes[leader].restart().await;
         } else {
             cluster.nodes[leader].pause();
-            tokio::time::sleep(Duration::from_millis(rand::random_range(500..4000))).await;
+            tokio::time::sleep(Duration::from_millis(seed::next_in(500..4000))).await;
             cluster.nodes[leader].resume();
         }
         cluster.leader().await;

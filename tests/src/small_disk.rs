@@ -1,10 +1,12 @@
 //! A file system of its own for one node, small enough to be filled.
 //!
-//! It takes the right to mount one. Where there is none these say so, and the test proves nothing.
+//! Mounting needs root. Where that fails, the constructors report a skipped test and return `None`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use crate::skip;
 
 /// Mounted until it is dropped.
 pub struct SmallDisk(PathBuf);
@@ -26,7 +28,7 @@ impl SmallDisk {
         fs::File::create(image).and_then(|file| file.set_len(mib << 20)).expect("an image");
         let made = Command::new("mkfs.btrfs").arg("-q").arg(image).output();
         if !made.is_ok_and(|output| output.status.success()) {
-            println!("no mkfs.btrfs: nothing was tested");
+            skip::missing("mkfs.btrfs (btrfs-progs)");
             return None;
         }
         Self::mount(at, &["-o", "loop", image.to_str().expect("a plain path")])
@@ -35,10 +37,14 @@ impl SmallDisk {
     fn mount(at: &Path, what: &[&str]) -> Option<Self> {
         fs::create_dir_all(at).expect("a folder");
         let mounted = Command::new("mount").args(what).arg(at).output();
-        if mounted.is_ok_and(|output| output.status.success()) {
-            return Some(Self(at.to_owned()));
-        }
-        println!("not allowed to mount: nothing was tested");
+        let reason = match mounted {
+            Ok(output) if output.status.success() => return Some(Self(at.to_owned())),
+            Ok(output) => {
+                String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default().to_owned()
+            }
+            Err(error) => error.to_string(),
+        };
+        skip::missing(&format!("the privilege to mount a file system ({reason})"));
         None
     }
 

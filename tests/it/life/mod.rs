@@ -3,7 +3,7 @@
 //! Each step is what an operator could type. After it every acknowledged write is there once, on each member that says it
 //! is ready, and all have one state. A step is taken only where the promises let it succeed.
 //!
-//! `LONG=50 SEED=7 cargo test -p coracle-tests --test it life` lives fifty times as many lives, from that seed on. A life
+//! `LONG=50 SEED=7 tests/slow life::` lives fifty times as many lives, from that seed on. A life
 //! that ends badly prints what to type.
 
 mod disks;
@@ -21,9 +21,9 @@ const STEPS: usize = 7;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_a_cluster() {
-    let asked = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let first = asked("SEED").unwrap_or(1);
-    for seed in first..first + LIVES * asked("LONG").unwrap_or(1) {
+    let long: u64 = std::env::var("LONG").map_or(1, |text| text.parse().expect("LONG is a number"));
+    let first = coracle_tests::seed::of_run();
+    for seed in first..first + LIVES * long {
         live(seed).await;
     }
 }

@@ -14,6 +14,7 @@ use coracle_tests::load::elections::{ELECTION, ElectionLoad};
 use coracle_tests::load::queues::{QUEUE, QueueLoad};
 use coracle_tests::load::{Load, Shape};
 use coracle_tests::rounds::Rounds;
+use coracle_tests::seed;
 use coracle_tests::wait::{self, PATIENCE};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -33,8 +34,7 @@ type Totals = BTreeMap<String, usize>;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn faults_break_no_rule() {
-    let mut seed =
-        std::env::var("SEED").map_or(rand::random::<u32>().into(), |text| text.parse().expect("a number"));
+    let mut seed = seed::of_run();
     let (mut rounds, mut totals, start) = (Rounds::of(1), Totals::new(), Instant::now());
     while rounds.another() {
         println!("a stretch with SEED={seed}");

@@ -1,7 +1,6 @@
 //! The files of `deploy/monitoring` and `docs/MONITORING.md`, against what nodes serve and against a real Prometheus.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -10,6 +9,7 @@ use coracle_tests::certificates::Authority;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::Http;
 use coracle_tests::ports;
+use coracle_tests::skip;
 use coracle_tests::wait::{self, PATIENCE};
 use serde_json::Value;
 
@@ -25,12 +25,11 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/monitoring")
 }
 
-/// In CI a program that is missing is a failure; elsewhere the test says, past the capture of its output, that it is skipped.
+/// Reports a skipped test if the program is missing.
 fn is_installed(program: &str) -> bool {
     let is_there = Command::new(program).arg("--version").output().is_ok();
     if !is_there {
-        assert!(std::env::var_os("CORACLE_ALL_EXAMPLES").is_none(), "{program} is not installed");
-        let _ = writeln!(std::io::stderr(), "\n*** SKIPPED, nothing was tested: {program} is not installed");
+        skip::missing(program);
     }
     is_there
 }

@@ -1,6 +1,7 @@
-//! As the first process of a container. Where namespaces cannot be made these say so and prove nothing.
+//! As the first process of a container. These tests need user and PID namespaces.
 
 use coracle_tests::node::Node;
+use coracle_tests::skip;
 use rustix::process::Signal;
 
 use super::scene::{Process, Scene, children, eventually, parent, send, status};
@@ -10,7 +11,7 @@ const CONTAINER: &str = "unshare --map-root-user --pid --fork --kill-child --mou
 async fn scene() -> Option<Scene> {
     let scene = Scene::new().await;
     if scene.start(&format!("{CONTAINER} true")).code().await != Some(0) {
-        eprintln!("skipped: no namespaces here: {}", scene.read("said"));
+        skip::missing(&format!("user and PID namespaces ({})", scene.read("said").trim()));
         return None;
     }
     Some(scene)

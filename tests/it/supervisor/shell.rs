@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{Read, Write};
 
+use coracle_tests::skip;
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 
@@ -20,10 +21,10 @@ pub struct Shell {
 }
 
 impl Shell {
-    /// `None`, with the reason printed, where a tool is missing.
+    /// Reports a skipped test and returns `None` if a tool is missing.
     pub async fn open(scene: &Scene) -> Option<Self> {
         if scene.start("setsid --wait bash -c true").code().await != Some(0) {
-            eprintln!("skipped: needs bash and setsid");
+            skip::missing("bash and setsid");
             return None;
         }
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;

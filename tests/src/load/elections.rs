@@ -46,7 +46,7 @@ struct Candidate {
 impl ElectionLoad {
     #[must_use]
     pub fn start(nodes: Vec<Http>) -> Self {
-        let seed = rand::random();
+        let seed = crate::seed::next();
         eprintln!("election load: seed {seed}");
         let (terms, stop) = (AtomicU64::new(0), AtomicBool::new(false));
         let shared = Arc::new(Shared { nodes, start: Instant::now(), terms, stop });

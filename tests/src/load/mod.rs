@@ -32,7 +32,7 @@ pub struct Shape {
 
 impl Default for Shape {
     fn default() -> Self {
-        Self { clients: 6, lockers: 3, keys: 12, locks: 2, seed: rand::random(), insists: false }
+        Self { clients: 6, lockers: 3, keys: 12, locks: 2, seed: crate::seed::next(), insists: false }
     }
 }
 

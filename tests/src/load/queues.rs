@@ -61,7 +61,7 @@ impl QueueLoad {
     pub async fn start_with(nodes: Vec<Http>, insists: bool) -> Self {
         let config = json!({"visibility": format!("{}ms", VISIBILITY.as_millis()), "max_deliveries": 1000});
         nodes[0].put(&format!("/v1/queues/{QUEUE}"), config.to_string()).expect(201).await;
-        let seed = rand::random();
+        let seed = crate::seed::next();
         eprintln!("queue load: seed {seed}");
         let shared = Arc::new(Shared {
             nodes,

@@ -1,0 +1,41 @@
+//! Random choices of tests, repeatable from `SEED` (default 1).
+//!
+//! A seed fixes the requests and faults of a test, not the timing of its processes. Values that only have to be unique, such
+//! as ports and serial numbers, do not come from here.
+
+use std::cell::RefCell;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::ops::Range;
+
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+thread_local! {
+    /// The harness names each test's thread after the test, so a test's sequence does not depend on which others run.
+    static GENERATOR: RefCell<StdRng> = {
+        let mut hasher = DefaultHasher::new();
+        (of_run(), std::thread::current().name()).hash(&mut hasher);
+        RefCell::new(StdRng::seed_from_u64(hasher.finish()))
+    };
+}
+
+/// The value of `SEED`, or 1.
+///
+/// # Panics
+/// If `SEED` is not a number.
+#[must_use]
+pub fn of_run() -> u64 {
+    std::env::var("SEED").map_or(1, |text| text.parse().expect("SEED is a number"))
+}
+
+/// The next number in this thread's sequence.
+#[must_use]
+pub fn next() -> u64 {
+    GENERATOR.with_borrow_mut(StdRng::random)
+}
+
+/// The next number in this thread's sequence, within `range`.
+#[must_use]
+pub fn next_in(range: Range<u64>) -> u64 {
+    GENERATOR.with_borrow_mut(|generator| generator.random_range(range))
+}
