@@ -18,17 +18,44 @@ pub fn read(path: &str) -> String {
 
 /// Tracked files that still exist, relative to the root, with `/` between the parts.
 pub fn tracked(wanted: impl Fn(&str) -> bool) -> Vec<String> {
-    let listed =
-        Command::new("git").arg("-C").arg(root()).args(["ls-files", "-z"]).output().expect("git runs");
-    assert!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));
-    let names = String::from_utf8(listed.stdout).expect("names are UTF-8");
-    let files: Vec<String> = names
-        .split('\0')
-        .filter(|path| !path.is_empty() && wanted(path) && root().join(path).is_file())
-        .map(str::to_owned)
-        .collect();
+    let mut files = listed_by_git().unwrap_or_else(|| walk(""));
+    files.retain(|path| wanted(path) && root().join(path).is_file());
     assert!(!files.is_empty(), "no file was judged");
     files
+}
+
+/// Returns `None` if git is not installed or the tree is not a clone, for example an unpacked source archive.
+fn listed_by_git() -> Option<Vec<String>> {
+    let listed = Command::new("git").arg("-C").arg(root()).args(["ls-files", "-z"]).output().ok()?;
+    let names = String::from_utf8(listed.stdout).expect("names are UTF-8");
+    (listed.status.success() && !names.is_empty())
+        .then(|| names.split_terminator('\0').map(str::to_owned).collect())
+}
+
+/// Every file below `folder` (empty, or ending in `/`), except for build output and the data of a server that ran here.
+fn walk(folder: &str) -> Vec<String> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(root().join(folder)).unwrap().map(Result::unwrap) {
+        let name = entry.file_name().into_string().expect("names are UTF-8");
+        if [".git", "target", "coracle-data", "coracle-dev"].contains(&name.as_str()) {
+            continue;
+        }
+        if entry.file_type().unwrap().is_dir() {
+            files.extend(walk(&format!("{folder}{name}/")));
+        } else {
+            files.push(format!("{folder}{name}"));
+        }
+    }
+    files
+}
+
+#[test]
+fn without_git_the_same_files_are_checked() {
+    let walked = walk("");
+    let missed: Vec<String> = tracked(|_| true).into_iter().filter(|path| !walked.contains(path)).collect();
+    assert!(missed.is_empty(), "{missed:?}");
+    assert!(walked.iter().any(|path| path == "tests/tests/tidy/tree.rs"));
+    assert!(!walked.iter().any(|path| path.starts_with("target/")));
 }
 
 /// Folders with a `Cargo.toml`; the root's is empty.
