@@ -58,7 +58,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
             "recipes/transactions",
         ],
     ),
-    ("Reference", &["HTTP", "problems/README", "GUARANTEES", "PERFORMANCE", "GLOSSARY"]),
+    ("Reference", &["HTTP", "problems/README", "GUARANTEES", "LIMITATIONS", "PERFORMANCE", "GLOSSARY"]),
 ];
 
 /// `GET /docs`: every endpoint, beside the contents of the guide; `q=` searches the pages.
