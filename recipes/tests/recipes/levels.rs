@@ -1,8 +1,8 @@
-//! Entries of former levels of the log, applied again: each leaves the state that it left then.
+//! Replays recorded log entries at each released feature level, and checks that each leaves the state that it left then.
 //!
-//! `level-N.lz4` has what conversations and models wrote when N was the newest level, with the end of the state's hash
-//! behind each entry. Before the first rule of a new level is changed, `LEVEL_ENDS=1` writes that file for the level that
-//! ends: the same entries, by its rules.
+//! `level-N.lz4` holds the entries, each followed by two bytes of the state hash. When a level is released, `LEVEL_ENDS=1`
+//! writes its file: the entries of the previous level and newly generated ones, hashed under the current rules. Then raise
+//! [`RELEASED`].
 
 #![allow(clippy::disallowed_methods, reason = "tests may look around, what they test may not")]
 
@@ -12,6 +12,11 @@ use coracle_recipes::Recipes;
 use coracle_store::access::{Change, Limits, Names, Password, Role, Rule, Use, User, Verb};
 use coracle_store::command::Precondition;
 use coracle_store::{Action, Command, Family, Level, Operation, Principal, Refusal, Store, Timestamp};
+
+use crate::levels_generator::Generator;
+
+/// The highest level of a release. Its rules must not change, even while it is still the newest level.
+const RELEASED: Level = Level::SIX;
 
 fn file(level: Level) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/levels/level-{}.lz4", level.0))
@@ -62,7 +67,7 @@ fn replay(tape: &[u8], level: Level, mut check: impl FnMut(usize, &Store, &Entry
 
 #[test]
 fn entries_of_former_levels_leave_what_they_left() {
-    for level in (1..Level::NEWEST.0).map(Level) {
+    for level in (1..=RELEASED.0.max(Level::NEWEST.0 - 1)).map(Level) {
         let tape = read(level);
         let mut count = 0;
         replay(&tape, level, |number, _, entry, hash| {
@@ -188,12 +193,59 @@ fn a_raised_level_goes_on_with_what_there_is() {
     }
 }
 
+/// Appends runs from the [`Generator`], with room for their hashes.
+fn append_generated(tape: &mut Vec<u8>) {
+    /// Only every third recorded run is reissued, to keep the file small.
+    const STRIDE: usize = 3;
+    let first_run = entries(tape).iter().map(|entry| entry.run).max().unwrap() + 1;
+    let recorded = read(Level::FIVE);
+    let all = entries(&recorded);
+    for (run, original) in (first_run..).zip(all.chunk_by(|a, b| a.run == b.run).step_by(STRIDE)) {
+        let decode =
+            |entry: &Entry| Some((entry.time, Command::decode(&recorded[entry.command.clone()]).ok()?));
+        for (time, command) in Generator::run(run, original.iter().filter_map(decode).collect()) {
+            tape.extend(run.to_le_bytes());
+            tape.extend(time.0.to_le_bytes());
+            tape.extend(u32::try_from(command.len()).unwrap().to_le_bytes());
+            tape.extend(command);
+            tape.extend([0; 2]);
+        }
+    }
+}
+
+/// A recording pins only the rules that its entries reach.
+#[test]
+fn level_6_has_accepted_and_rejected_entries_of_each_new_command() {
+    let tape = read(Level::SIX);
+    let mut counts = std::collections::BTreeMap::<_, [u32; 2]>::new();
+    let generated = entries(&tape).split_off(entries(&read(Level::FIVE)).len());
+    for run in generated.chunk_by(|a, b| a.run == b.run) {
+        let mut store = Store::new(Box::new(Recipes), Level::SIX);
+        for entry in run {
+            let bytes = &tape[entry.command.clone()];
+            let kind = match Command::decode(bytes).map(|command| command.action) {
+                Ok(Action::Access(_)) => "access",
+                Ok(Action::Claim(_)) => "claim",
+                Ok(Action::Etcd(_)) => "etcd",
+                Ok(Action::Proven(..)) => "proven",
+                Ok(Action::TakeBack(_)) => "take back",
+                _ if store.policy().is_closed() => "other, with authentication",
+                _ => "other",
+            };
+            counts.entry(kind).or_default()[usize::from(store.apply(entry.time, bytes).result.is_ok())] += 1;
+        }
+    }
+    println!("rejected and accepted: {counts:?}");
+    assert!(counts.len() == 7 && counts.values().flatten().all(|count| *count >= 100), "{counts:?}");
+}
+
 #[test]
 fn the_level_that_ends_is_written_down() {
     if std::env::var_os("LEVEL_ENDS").is_none() || file(Level::NEWEST).exists() {
         return;
     }
     let mut tape = read(Level(Level::NEWEST.0 - 1));
+    append_generated(&mut tape);
     let mut hashes = Vec::new();
     replay(&tape, Level::NEWEST, |_, _, entry, hash| hashes.push((entry.command.end, hash)));
     for (at, hash) in hashes {

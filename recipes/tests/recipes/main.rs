@@ -20,6 +20,7 @@ mod group_words;
 mod latch_model;
 mod latch_words;
 mod levels;
+mod levels_generator;
 mod line_model;
 mod lock_model;
 mod lock_property;
