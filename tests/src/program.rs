@@ -1,7 +1,6 @@
-//! Where the program under test is.
+//! Locates the binary under test and the binaries of earlier releases.
 
-use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// `CORACLE_BIN`, or the `coracle` that `cargo build -p coracle` left beside the running test, of the same profile.
 ///
@@ -20,18 +19,33 @@ pub fn path() -> PathBuf {
     })
 }
 
-/// `CORACLE_OLD_BIN`: the oldest program that a cluster can be upgraded from. Without one, a line says that the test is skipped.
-///
-/// # Panics
-/// If there is none, and `CORACLE_ALL_EXAMPLES` says that nothing may be left out.
-#[must_use]
-pub fn old() -> Option<PathBuf> {
-    let path = std::env::var_os("CORACLE_OLD_BIN").filter(|path| !path.is_empty());
-    if path.is_none() {
-        let missing = "no old program: export CORACLE_OLD_BIN=$(tests/old-binary/build)";
-        assert!(std::env::var_os("CORACLE_ALL_EXAMPLES").is_none(), "{missing}");
-        // Not `eprintln!`, which is not shown for a test that passes.
-        let _ = writeln!(std::io::stderr(), "skipped, {missing}");
+/// A release that clusters can be upgraded from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Release {
+    pub version: &'static str,
+    /// The highest feature level that it supports.
+    pub level: u64,
+    /// The newest format of a data directory that it writes.
+    pub format: u32,
+}
+
+impl Release {
+    pub const V0_1_0: Self = Self { version: "0.1.0", level: 1, format: 1 };
+    pub const V0_1_1: Self = Self { version: "0.1.1", level: 6, format: 2 };
+
+    /// Its binary in the directory `CORACLE_OLD_BINS`. If that variable is unset, reports the test as skipped and returns
+    /// `None`.
+    ///
+    /// # Panics
+    /// If the directory lacks the binary, or if skipping is forbidden.
+    #[must_use]
+    pub fn binary(self) -> Option<PathBuf> {
+        let Some(directory) = std::env::var_os("CORACLE_OLD_BINS").filter(|path| !path.is_empty()) else {
+            crate::skip::missing("the released binaries: export CORACLE_OLD_BINS=$(tests/old-binary/build)");
+            return None;
+        };
+        let binary = Path::new(&directory).join(format!("coracle-{}", self.version));
+        assert!(binary.is_file(), "{} does not exist: run tests/old-binary/build", binary.display());
+        Some(binary)
     }
-    path.map(PathBuf::from)
 }

@@ -148,7 +148,7 @@ async fn an_open_cluster_gets_certificates() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_old_program_is_a_member_while_plain_is_allowed() {
-    let Some(old) = program::old() else { return };
+    let Some(old) = program::Release::V0_1_0.binary() else { return };
     let cluster = Cluster::prepare(3);
     let secret = secret(&cluster, "first");
     let mut cluster = started(|node| node.program = Some(old.clone()), cluster).await;
@@ -292,7 +292,7 @@ fn an_open_port_is_said_in_four_places() {
         command
     };
     if !apart().args(["ip", "link", "set", "lo", "up"]).output().is_ok_and(|it| it.status.success()) {
-        eprintln!("skipped: no namespaces here, or no `ip`");
+        coracle_tests::skip::missing("network namespaces and `ip` (iproute2)");
         return;
     }
     run(folder.path(), "cert secret s");

@@ -8,13 +8,14 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use coracle_tests::cluster::Cluster;
 use coracle_tests::http::Http;
-use coracle_tests::program;
+use coracle_tests::program::Release;
 use futures::StreamExt;
 use reqwest::Method;
 use tokio::task::JoinSet;
 
-use super::{BUSY, Version, found, let_lead, level};
+use super::{BUSY, Version, found, let_lead, level, start_release};
 
 /// Conversations at once: most of their time is the first election.
 const TOGETHER: usize = 4;
@@ -54,7 +55,8 @@ async fn keep_open(http: Http, method: Method, path: String, body: String, sessi
     }
 }
 
-/// The requests of `server/process/tests/http/v2/recorded.rs`, in the format of the others. None may change anything.
+/// The requests of `server/process/tests/http/v2/recorded.rs`, in the format of the others. Below feature level 5, none
+/// may change anything.
 fn of_version_2(recorded: &str) -> String {
     let block = |line: &str| match *line.split(' ').collect::<Vec<_>>() {
         [method @ ("PUT" | "POST" | "DELETE"), path, ref form @ ..] => Some(format!(
@@ -80,9 +82,23 @@ fn conversations() -> Vec<(String, String)> {
     [("v2".to_owned(), version_2)].into_iter().chain(files("../server/testdata")).collect()
 }
 
+/// One member of this build and one of the release, at the release's feature level.
+async fn mixed_pair(release: Release, old: Version<'_>) -> Cluster {
+    // A cluster that starts with `--hold-level` stays at level 1.
+    if release.level == 1 {
+        return found(&[Version::Holding, old], &[]).await;
+    }
+    let mut cluster = start_release(release, old, 2, &[]).await;
+    let node = &mut cluster.nodes[0];
+    node.kill9();
+    Version::Holding.install(node);
+    node.restart().await;
+    cluster
+}
+
 /// The format is described in `server/process/tests/http/conversations.rs`. Answers the last revision.
-async fn converse(old: &Path, title: &str, conversation: &str) -> u64 {
-    let mut cluster = found(&[Version::Holding, Version::Old(old)], &[]).await;
+async fn converse(release: Release, old: Version<'_>, title: &str, conversation: &str) -> u64 {
+    let mut cluster = mixed_pair(release, old).await;
     let_lead(&cluster.nodes[0]).await;
     let (http, sessions) = (cluster.nodes[0].http().clone(), Sessions::default());
     let (mut running, mut named) = (JoinSet::new(), BTreeMap::new());
@@ -119,16 +135,18 @@ async fn converse(old: &Path, title: &str, conversation: &str) -> u64 {
         println!("{title}: {first}");
         cluster.converged().await;
     }
-    assert_eq!(level(&cluster.nodes[0]).await, 1);
+    assert_eq!(level(&cluster.nodes[0]).await, release.level);
     cluster.converged().await.0
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_proposes_nothing_that_an_old_member_applies_otherwise() {
-    let Some(old) = program::old() else { return };
+for_each_release!(a_new_leader_proposes_nothing_that_an_old_member_applies_otherwise);
+async fn a_new_leader_proposes_nothing_that_an_old_member_applies_otherwise(
+    release: Release,
+    old: Version<'_>,
+) {
     let _busy = BUSY.lock().await;
-    let conversations =
-        futures::stream::iter(conversations()).map(async |(title, text)| converse(&old, &title, &text).await);
+    let conversations = futures::stream::iter(conversations())
+        .map(async |(title, text)| converse(release, old, &title, &text).await);
     let revisions: u64 = conversations.buffer_unordered(TOGETHER).collect::<Vec<_>>().await.iter().sum();
     println!("{revisions} revisions");
     assert!(revisions > 300, "the requests have changed too little: {revisions} revisions");

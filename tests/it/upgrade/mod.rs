@@ -1,9 +1,29 @@
-//! Restarts and upgrades, one member after the other, and the way back.
+//! Rolling restarts, upgrades and rollbacks, with the real binaries of the releases.
 //!
-//! The old program is a real one: [`program::old`]. Only the first test does without it.
+//! A release may have the same feature level as this build, or a lower one. Tests that depend on which it is ask
+//! [`has_newer_level`], so they need no change when a new level begins.
+
+/// Defines the tests `$test::v0_1_0` and `$test::v0_1_1`, which call `$test` with a release and its binary.
+macro_rules! for_each_release {
+    ($test:ident) => {
+        mod $test {
+            for_each_release!($test, v0_1_0, V0_1_0);
+            for_each_release!($test, v0_1_1, V0_1_1);
+        }
+    };
+    ($test:ident, $name:ident, $release:ident) => {
+        #[tokio::test(flavor = "multi_thread")]
+        async fn $name() {
+            let release = coracle_tests::program::Release::$release;
+            let Some(binary) = release.binary() else { return };
+            super::$test(release, crate::upgrade::Version::Old(&binary)).await;
+        }
+    };
+}
 
 mod conversations;
 mod stored;
+mod transfer;
 mod users;
 
 use std::path::{Path, PathBuf};
@@ -11,7 +31,7 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::program;
+use coracle_tests::program::{self, Release};
 use coracle_tests::wait::{self, PATIENCE};
 use rustix::process::Signal;
 
@@ -72,6 +92,33 @@ async fn found(versions: &[Version<'_>], arguments: &[&str]) -> Cluster {
     cluster
 }
 
+/// Starts a cluster on a release, and waits until it has reached that release's feature level.
+async fn start_release(release: Release, old: Version<'_>, size: usize, arguments: &[&str]) -> Cluster {
+    let cluster = found(&vec![old; size], arguments).await;
+    for node in &cluster.nodes {
+        wait::until(&format!("{} is at level {}", node.name, release.level), PATIENCE, || async {
+            let status = node.status().await?;
+            ensure!(status["feature_level"] == release.level, "{status}");
+            Ok(())
+        })
+        .await;
+    }
+    cluster
+}
+
+/// Whether `node`, which runs this build, supports a higher feature level than `release`.
+async fn has_newer_level(node: &Node, release: Release) -> bool {
+    node.http().get("/v1/cluster").expect(200).await.number("newest_level") > release.level
+}
+
+/// Asserts that `node`, which is stopped and has `release` installed, does not run on data of a higher feature level.
+async fn rejects_newer_data(node: &mut Node, release: Release) {
+    let output = node.refuses_to_start().await;
+    // A release that knows feature levels may only find the higher one while it replays the log.
+    let found_in_log = release != Release::V0_1_0 && output.contains("start the newer version");
+    assert!(found_in_log || output.contains("written by a newer version"), "{output}");
+}
+
 async fn roll(cluster: &mut Cluster, version: Version<'_>, users: &Users) {
     for node in &mut cluster.nodes {
         version.replace(node).await;
@@ -122,11 +169,10 @@ async fn a_rolling_restart_fails_no_call() {
     users.were_served(&mut cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_upgrade_fails_no_call_and_ends_the_way_back() {
-    let Some(old) = program::old() else { return };
+for_each_release!(a_rolling_upgrade_fails_no_call_and_ends_the_way_back);
+async fn a_rolling_upgrade_fails_no_call_and_ends_the_way_back(release: Release, old: Version<'_>) {
     let _busy = BUSY.lock().await;
-    let mut cluster = found(&[Version::Old(&old); 3], &[]).await;
+    let mut cluster = start_release(release, old, 3, &[]).await;
     let users = Users::start(&cluster).await;
     roll(&mut cluster, Version::New, &users).await;
     for node in &cluster.nodes {
@@ -136,29 +182,39 @@ async fn a_rolling_upgrade_fails_no_call_and_ends_the_way_back() {
     users.were_served(&mut cluster).await;
 
     let state = cluster.converged().await;
+    let mut late = Node::new("late", cluster.folder()).with(&["--join", &cluster.nodes[1].url()]);
+    old.install(&mut late);
     let node = &mut cluster.nodes[0];
+    if !has_newer_level(node, release).await {
+        // The level has not risen, so the release can still replace a member and join as a new one.
+        old.replace(node).await;
+        late.restart().await;
+        cluster.nodes.push(late);
+        assert_eq!(cluster.converged().await, state);
+        return;
+    }
     node.terminate().await;
-    Version::Old(&old).install(node);
-    let said = node.refuses_to_start().await;
-    assert!(said.contains("written by a newer version"), "{said}");
+    old.install(node);
+    rejects_newer_data(node, release).await;
     Version::New.install(node);
     node.restart().await;
     assert_eq!(cluster.converged().await, state);
 
-    // With an empty directory it is admitted, but gets no entry.
-    let mut late = Node::new("late", cluster.folder()).with(&["--join", &cluster.nodes[1].url()]);
-    Version::Old(&old).install(&mut late);
+    // With an empty directory the release is admitted. 0.1.0 then gets no entry; later ones stop at the higher level.
     late.start();
-    let leader = cluster.leader().await;
-    says(&cluster.nodes[leader], "speaks only an older protocol").await;
-    assert_eq!(late.state().await.map_or(0, |(revision, _)| revision), 0);
+    if release == Release::V0_1_0 {
+        let leader = cluster.leader().await;
+        says(&cluster.nodes[leader], "speaks only an older protocol").await;
+        assert_eq!(late.state().await.map_or(0, |(revision, _)| revision), 0);
+    } else {
+        says(&late, "newer version").await;
+    }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mixed_members_have_one_state_whichever_leads() {
-    let Some(old) = program::old() else { return };
+for_each_release!(mixed_members_have_one_state_whichever_leads);
+async fn mixed_members_have_one_state_whichever_leads(release: Release, old: Version<'_>) {
     let _busy = BUSY.lock().await;
-    let mut cluster = found(&[Version::Old(&old); 3], &[]).await;
+    let mut cluster = start_release(release, old, 3, &[]).await;
     let users = Users::start(&cluster).await;
     for upgraded in 0..2 {
         Version::New.replace(&mut cluster.nodes[upgraded]).await;
@@ -168,15 +224,13 @@ async fn mixed_members_have_one_state_whichever_leads() {
         }
     }
     users.were_served(&mut cluster).await;
-    assert_eq!(level(&cluster.nodes[0]).await, 1);
+    assert_eq!(level(&cluster.nodes[0]).await, release.level);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn while_the_level_is_held_one_goes_back_and_all_do() {
-    let Some(old) = program::old() else { return };
-    let old = Version::Old(&old);
+for_each_release!(while_the_level_is_held_one_goes_back_and_all_do);
+async fn while_the_level_is_held_one_goes_back_and_all_do(release: Release, old: Version<'_>) {
     let _busy = BUSY.lock().await;
-    let mut cluster = found(&[old; 3], &[]).await;
+    let mut cluster = start_release(release, old, 3, &[]).await;
     let users = Users::start(&cluster).await;
     roll(&mut cluster, Version::Holding, &users).await;
     old.replace(&mut cluster.nodes[0]).await;
@@ -186,7 +240,9 @@ async fn while_the_level_is_held_one_goes_back_and_all_do() {
         Version::New.replace(node).await;
     }
     let_lead(&cluster.nodes[1]).await;
-    says(&cluster.nodes[1], WAITS).await;
+    if has_newer_level(&cluster.nodes[1], release).await {
+        says(&cluster.nodes[1], WAITS).await;
+    }
     users.go_on().await;
     roll(&mut cluster, old, &users).await;
     users.were_served(&mut cluster).await;
@@ -216,10 +272,11 @@ async fn a_member_holds_the_level_until_it_is_started_without_the_flag() {
 }
 
 /// A cluster without data does not wait for who is away. The old member was taken for such a one, kept its connections, and
-/// applied the entries of the new level by the rules that it knew.
+/// applied the entries of the new level by the rules that it knew. This concerns only 0.1.0: later releases stop at a level
+/// that they do not support.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_member_that_stands_still_is_waited_for_by_a_cluster_without_data() {
-    let Some(old) = program::old() else { return };
+    let Some(old) = Release::V0_1_0.binary() else { return };
     let mut cluster = found(&[Version::Old(&old); 3], &[]).await;
     for node in &mut cluster.nodes[..2] {
         Version::New.replace(node).await;

@@ -1,18 +1,17 @@
 //! A state with something of every family, handed from one version to the other: as a directory, and as a snapshot.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::program;
+use coracle_tests::program::Release;
 use coracle_tests::wait::{self, PATIENCE};
 use serde_json::Value;
 
-use super::{Version, found, level, level_rises, says, stop};
-use crate::formats::missing;
+use super::{Version, has_newer_level, level, level_rises, rejects_newer_data, says, start_release, stop};
+use crate::formats::{fixtures, missing, query, recorded};
 
 /// So little log that who joins needs a snapshot.
 const FORGETFUL: [&str; 2] = ["--keep-log-entries=1", "--checkpoint-interval=200ms"];
@@ -21,20 +20,20 @@ const FORGETFUL: [&str; 2] = ["--keep-log-entries=1", "--checkpoint-interval=200
 struct Answers(BTreeMap<String, Value>);
 
 impl Answers {
-    /// Gives the node the life of `every-family.sh`, and asks what the stored directories of `formats` were asked.
-    async fn after_a_life(node: &Node) -> Self {
-        let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
-        let mut script = Command::new("bash");
-        let lived = script.arg(fixtures.join("every-family.sh")).arg(node.url()).output().unwrap();
-        assert!(lived.status.success(), "{lived:?}");
-        let told = std::fs::read(fixtures.join("format-1/stopped.json")).unwrap();
-        let told: Value = serde_json::from_slice(&told).unwrap();
+    /// Stores every resource type that `release` has, and makes the requests that were recorded with its fixtures.
+    async fn after_a_life(node: &Node, release: Release) -> Self {
+        let etcd_and_users = (release != Release::V0_1_0).then_some("etcd-and-users.sh");
+        for script in ["every-family.sh"].into_iter().chain(etcd_and_users) {
+            let output = Command::new("bash").arg(fixtures().join(script)).arg(node.url()).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+        let told = recorded(release, "stopped");
         let (then, now) = (&told["hash"]["revision"], node.state().await.unwrap().0);
         let mut answers = BTreeMap::new();
         for path in told["answers"].as_object().unwrap().keys() {
             let path = path.replace(&format!("revision={then}"), &format!("revision={now}"));
-            let mut answer = node.http().get(&path).expect(200).await.json();
-            answer.as_object_mut().map(|members| members.remove("revision"));
+            let mut answer = query(node, &path).await;
+            answer.as_object_mut().map(|members| (members.remove("revision"), members.remove("header")));
             drop_what_time_changes(&mut answer);
             answers.insert(path, answer);
         }
@@ -43,7 +42,7 @@ impl Answers {
 
     async fn are_those_of(&self, node: &Node) {
         for (path, was) in &self.0 {
-            assert_eq!(missing(was, &node.http().get(path).expect(200).await.json(), path), None);
+            assert_eq!(missing(was, &query(node, path).await, path), None);
         }
     }
 }
@@ -51,7 +50,12 @@ impl Answers {
 fn drop_what_time_changes(answer: &mut Value) {
     match answer {
         Value::Object(members) => {
-            members.retain(|name, _| !matches!(name.as_str(), "valid_for" | "oldest_age" | "age"));
+            members.retain(|name, value| match name.as_str() {
+                "valid_for" | "oldest_age" | "age" | "TTL" => false,
+                // In etcd's v2 API it counts down. In `/v1` it is a duration that does not.
+                "ttl" => !value.is_number(),
+                _ => true,
+            });
             members.values_mut().for_each(drop_what_time_changes);
         }
         Value::Array(items) => items.iter_mut().for_each(drop_what_time_changes),
@@ -59,13 +63,14 @@ fn drop_what_time_changes(answer: &mut Value) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_directory_is_opened_whole_by_either_version_until_the_level_rises() {
-    let Some(old) = program::old() else { return };
-    let old = Version::Old(&old);
-    let mut cluster = found(&[old], &[]).await;
+for_each_release!(a_directory_is_opened_whole_by_either_version_until_the_level_rises);
+async fn a_directory_is_opened_whole_by_either_version_until_the_level_rises(
+    release: Release,
+    old: Version<'_>,
+) {
+    let mut cluster = start_release(release, old, 1, &[]).await;
     let node = &mut cluster.nodes[0];
-    let answers = Answers::after_a_life(node).await;
+    let answers = Answers::after_a_life(node, release).await;
     // Each finds what the other has written: after a kill in the log, otherwise in the checkpoint.
     for (round, version) in [Version::Holding, old, Version::Holding, old].into_iter().enumerate() {
         node.http().post("/v1/counters/rounds/add", "").expect(200).await;
@@ -83,10 +88,15 @@ async fn a_directory_is_opened_whole_by_either_version_until_the_level_rises() {
     Version::New.replace(node).await;
     level_rises(node).await;
     answers.are_those_of(node).await;
+    let has_risen = has_newer_level(node, release).await;
     node.kill9();
     old.install(node);
-    let said = node.refuses_to_start().await;
-    assert!(said.contains("written by a newer version"), "{said}");
+    if has_risen {
+        rejects_newer_data(node, release).await;
+    } else {
+        node.restart().await;
+        answers.are_those_of(node).await;
+    }
 }
 
 /// A second member of this version, which has got its state by a snapshot.
@@ -109,17 +119,15 @@ async fn join_by_snapshot(cluster: &mut Cluster, version: Version<'_>) {
     cluster.converged().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_goes_from_either_version_to_the_other() {
-    let Some(old) = program::old() else { return };
-    let old = Version::Old(&old);
+for_each_release!(a_snapshot_goes_from_either_version_to_the_other);
+async fn a_snapshot_goes_from_either_version_to_the_other(release: Release, old: Version<'_>) {
     for (sender, receiver) in [(old, Version::New), (Version::Holding, old)] {
-        let mut cluster = found(&[old], &FORGETFUL).await;
-        let answers = Answers::after_a_life(&cluster.nodes[0]).await;
+        let mut cluster = start_release(release, old, 1, &FORGETFUL).await;
+        let answers = Answers::after_a_life(&cluster.nodes[0], release).await;
         sender.replace(&mut cluster.nodes[0]).await;
         join_by_snapshot(&mut cluster, receiver).await;
         answers.are_those_of(&cluster.nodes[1]).await;
-        assert_eq!(level(&cluster.nodes[0]).await, 1);
+        assert_eq!(level(&cluster.nodes[0]).await, release.level);
         // Also a directory that the new version has made can go back.
         old.replace(&mut cluster.nodes[1]).await;
         cluster.converged().await;
