@@ -136,7 +136,9 @@ impl StorageBackend for File {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.disk.powered()?;
-        let (room, length) = (self.disk.room.load(Ordering::Relaxed), data.len() as u64);
+        // redb overwrites its header in place whenever it opens a file, which works on a full disk.
+        let length = if offset == 0 { 0 } else { data.len() as u64 };
+        let room = self.disk.room.load(Ordering::Relaxed);
         if room < length {
             return Err(io::ErrorKind::StorageFull.into());
         }
