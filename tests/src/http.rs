@@ -37,6 +37,8 @@ impl Http {
     ) -> Self {
         crate::certificates::install_crypto();
         let builder = reqwest::Client::builder().no_proxy().tcp_nodelay(true).retry(reqwest::retry::never());
+        // Without this, reqwest fails on a machine that has no CA certificates, even for plain HTTP.
+        let builder = builder.tls_certs_only([]);
         let client = configure(builder).build().expect("a client");
         Self { base: base.to_owned(), client, pace: None }
     }
