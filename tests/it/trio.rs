@@ -206,11 +206,16 @@ async fn make(http: &Http, family: &Family, requests: &[(&str, &str, &str)]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_on_every_family() {
+    // Each family waits about ten seconds for sessions to expire, so several clusters share the work.
+    futures::future::join_all(families().rchunks(5).map(check_in_turn)).await;
+}
+
+async fn check_in_turn(families: &[Family]) {
     let cluster = Cluster::start(3).await;
     let (one, two) = (cluster.nodes[0].http(), cluster.nodes[1].http());
     let patience = PATIENCE;
-    for family in families() {
-        make(one, &family, family.before).await;
+    for family in families {
+        make(one, family, family.before).await;
         let claim = |query: &str| {
             let query = [query, family.query].join("&");
             let path = format!("{}?{}", family.path, query.trim_matches('&'));
@@ -219,30 +224,30 @@ async fn the_same_on_every_family() {
 
         // A session: the claim ends with it, at once.
         let session = two.post("/v1/sessions?ttl=1m", "").expect(201).await.member("id");
-        make(one, &family, family.each).await;
+        make(one, family, family.each).await;
         let claimed = claim(&format!("session={session}")).send().await.expect("an answer");
         assert!(claimed.status < 300, "{}: {claimed:?}", family.name);
-        until_there(two, &family, true, patience).await;
+        until_there(two, family, true, patience).await;
         two.delete(&format!("/v1/sessions/{session}")).expect(200).await;
-        until_there(one, &family, false, patience).await;
+        until_there(one, family, false, patience).await;
         claim(&format!("session={session}")).refused(410, "session_expired").await;
 
         // A ttl: a session of its own, told in the answer, that can be renewed and runs out.
-        make(one, &family, family.each).await;
+        make(one, family, family.each).await;
         let claimed = claim("ttl=4s").send().await.expect("an answer");
         assert!(claimed.status < 300, "{}: {claimed:?}", family.name);
         let own = claimed.json();
         assert!(own["valid_for"].is_string(), "{}: {own}", family.name);
         // The winner of an election is told as its leader.
         let own = own["session"].as_str().or(own["leader"].as_str()).expect("a session").to_owned();
-        until_there(two, &family, true, patience).await;
+        until_there(two, family, true, patience).await;
         two.post(&format!("/v1/sessions/{own}/renew"), "").expect(200).await;
-        until_there(two, &family, false, patience).await;
+        until_there(two, family, false, patience).await;
         two.get(&format!("/v1/sessions/{own}")).refused(410, "session_expired").await;
 
         // A connection: the claim lives while it lives, and for its ttl as grace, or not at all.
         for (at_once, ttl) in [("&on_disconnect=expire", "10m"), ("", "3s")] {
-            make(one, &family, family.each).await;
+            make(one, family, family.each).await;
             let path = format!("{}?hold=true&ttl={ttl}{at_once}", family.path);
             let held = one.stream_of(family.method.clone(), &path, family.body).await;
             let mut held = held.expect("a stream");
@@ -259,7 +264,7 @@ async fn the_same_on_every_family() {
             } else {
                 assert_eq!(first["position"], 1, "{}: {first}", family.name);
             }
-            until_there(two, &family, true, patience).await;
+            until_there(two, family, true, patience).await;
             if at_once.is_empty() {
                 // Renewed by the node, again and again.
                 let again = if family.first == "acquired" { "held" } else { family.first };
@@ -268,16 +273,16 @@ async fn the_same_on_every_family() {
                 }
             }
             drop(held);
-            until_there(two, &family, false, patience).await;
+            until_there(two, family, false, patience).await;
         }
 
         // Ended from outside, the stream says so and ends.
-        make(one, &family, family.each).await;
+        make(one, family, family.each).await;
         let before = sessions(two).await;
         let path = format!("{}?hold=true&ttl=1m", family.path);
         let mut held = one.stream_of(family.method.clone(), &path, family.body).await.expect("a stream");
         held.until(family.first, patience).await;
-        until_there(two, &family, true, patience).await;
+        until_there(two, family, true, patience).await;
         let now = sessions(two).await;
         let own = now.difference(&before).next().expect("a session of the stream");
         two.delete(&format!("/v1/sessions/{own}")).expect(200).await;
@@ -285,7 +290,7 @@ async fn the_same_on_every_family() {
         let reason = if family.first == "acquired" { "session_closed" } else { "broken" };
         assert_eq!(lost["reason"], reason, "{}: {lost}", family.name);
         assert_eq!(held.next().await, None, "{}", family.name);
-        until_there(two, &family, false, patience).await;
+        until_there(two, family, false, patience).await;
 
         // Only one of them, and where a claim must live with something, one of them.
         let dead = "7000000000000001";
@@ -298,7 +303,7 @@ async fn the_same_on_every_family() {
         if family.required {
             claim("").refused(400, "invalid_argument").await;
         }
-        until_there(two, &family, false, patience).await;
+        until_there(two, family, false, patience).await;
     }
 }
 
