@@ -13,6 +13,7 @@
 //! | 4 | dropped messages and permanent instances are counted; a delay must end in time; a break opens a closed lock; epochs |
 //! | 5 | etcd's transactions, leases and compaction, and its keys of version 2; a huge change is not kept in the history; a key of any length is read, compared and deleted |
 //! | 6 | users, roles and tokens; the entries of a closed cluster are judged |
+//! | 7 | unreleased; `CHANGELOG.md` lists its rules |
 //!
 //! `txn.level() < Level::TWO` asks for the rules of before. What they do stands together, in `former` modules, and goes
 //! when no log of that level has to be opened any more.
@@ -32,8 +33,9 @@ impl Level {
     pub const FOUR: Self = Self(4);
     pub const FIVE: Self = Self(5);
     pub const SIX: Self = Self(6);
+    pub const SEVEN: Self = Self(7);
     /// The highest that this build can apply.
-    pub const NEWEST: Self = Self::SIX;
+    pub const NEWEST: Self = Self::SEVEN;
 }
 
 impl Default for Level {
