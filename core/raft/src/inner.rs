@@ -320,6 +320,7 @@ impl Inner {
             revision: store.revision(),
             compact_revision: store.compact_revision(),
             epoch: store.epoch().0,
+            incarnation: store.incarnation(),
             hash: store.hash(),
             live_bytes: store.live_bytes(),
             settings: store.settings().clone(),

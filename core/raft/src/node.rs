@@ -210,6 +210,7 @@ pub struct Status {
     pub revision: Revision,
     pub compact_revision: Revision,
     pub epoch: u64,
+    pub incarnation: Option<coracle_store::Incarnation>,
     /// State hash at `revision`.
     pub hash: u128,
     pub live_bytes: u64,

@@ -233,6 +233,7 @@ impl Inner {
             Action::Doubt(..)
             | Action::Configure(_)
             | Action::Raise(_)
+            | Action::SetIncarnation(_)
             | Action::Transaction(_)
             | Action::Proven(..) => false,
             Action::One(operation) => drains(operation),

@@ -12,7 +12,7 @@ use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
 use crate::inner::Inner;
-use crate::leader::{clocks, level, settings};
+use crate::leader::{clocks, incarnation, level, settings};
 use crate::types::NodeId;
 use crate::world;
 
@@ -39,6 +39,7 @@ pub async fn mirror(node: Arc<Inner>) {
             if server.current_leader == Some(node.id) {
                 clocks::first(&node).await;
                 level::first(&node).await;
+                incarnation::first(&node).await;
                 settings::first(&node).await;
             }
             known = server.current_leader;

@@ -184,10 +184,16 @@ impl Entry<'_> {
                 self.txn.change_access(self.who, changes)?;
                 Ok(Outcome::None)
             }
+            Action::SetIncarnation(incarnation) if self.txn.state.level >= Level::SEVEN => {
+                let state = &mut *self.txn.state;
+                state.incarnation.get_or_insert((incarnation, state.revision));
+                Ok(Outcome::None)
+            }
             // Below its level it is what it is to a build that does not know it.
             Action::Claim(_)
             | Action::Etcd(_)
             | Action::Access(_)
+            | Action::SetIncarnation(_)
             | Action::TakeBack(_)
             | Action::Proven(..) => Err(Refusal::Malformed),
             Action::Advance => {

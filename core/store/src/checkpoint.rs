@@ -16,7 +16,7 @@ use crate::epoch::Epoch;
 use crate::hash;
 use crate::idempotency::former::{Kept, ReplyChange};
 use crate::idempotency::{Saved, SavedRow};
-use crate::ids::{Key, Revision, Timestamp};
+use crate::ids::{Incarnation, Key, Revision, Timestamp};
 use crate::level::Level;
 use crate::record::{Change, Record};
 use crate::reply::Reply;
@@ -389,6 +389,7 @@ impl State {
             replies_forgotten: Some(self.replies.forgotten).filter(|forgotten| forgotten.0 > 0),
             lost: Some(self.lost.clone()).filter(|lost| !lost.is_empty()),
             floor: Some(self.floor).filter(|floor| floor.0 > 0),
+            incarnation: self.incarnation,
         };
         let mut bytes = vec![self.level.0];
         minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");
@@ -430,6 +431,9 @@ pub(crate) struct Head {
     /// See [`crate::Store::floor`].
     #[n(11)]
     pub floor: Option<Revision>,
+    /// The incarnation, and the revision at which it was set.
+    #[n(12)]
+    pub incarnation: Option<(Incarnation, Revision)>,
 }
 
 /// The value of a reply row.

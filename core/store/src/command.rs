@@ -11,7 +11,7 @@ use minicbor::{Decode, Encode};
 use crate::access;
 use crate::claim::Claiming;
 use crate::etcd;
-use crate::ids::{Key, Millis, Revision, SessionId, Value};
+use crate::ids::{Incarnation, Key, Millis, Revision, SessionId, Value};
 use crate::level::Level;
 use crate::record::ContentType;
 use crate::trace::Trace;
@@ -114,6 +114,9 @@ pub enum Action {
     /// Only while this still proves the principal. From level 6 on.
     #[n(13)]
     Proven(#[n(0)] access::Basis, #[n(1)] Box<Action>),
+    /// Leader duty: set [`crate::Store::incarnation`], unless the state has one already. From level 7 on.
+    #[n(14)]
+    SetIncarnation(#[n(0)] Incarnation),
 }
 
 /// One session to expire or to doubt, as the leader last saw it.

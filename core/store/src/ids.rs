@@ -79,6 +79,18 @@ impl std::str::FromStr for SessionId {
     }
 }
 
+/// A random id of one bootstrap, restore or recovery of a cluster; printed as 16 hex digits. It differs even between
+/// clusters with the same member list, cluster token and epoch, whose cluster ids are equal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Incarnation(#[n(0)] pub u64);
+
+impl fmt::Display for Incarnation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
 /// One address space of the store. Every stored key begins with the byte of its family, so that the keys of
 /// one family cannot be named from another: a raw key-value write cannot reach the state of a recipe.
 ///

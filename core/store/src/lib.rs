@@ -48,9 +48,9 @@ pub use command::{Action, Attach, Command, Condition, Idempotency, Operation, Pr
 pub use epoch::Epoch;
 pub use excerpt::Excerpt;
 pub use flaw::Flaw;
-pub use ids::{Family, Key, Millis, Revision, SessionId, Timestamp, Value};
+pub use ids::{Family, Incarnation, Key, Millis, Revision, SessionId, Timestamp, Value};
 pub use level::Level;
-pub use load::{LoadError, Loader};
+pub use load::{LoadError, Loader, Verifier};
 pub use program::Program;
 pub use record::{Cause, Change, ContentType, Event, Record};
 pub use reply::{Outcome, Refusal, Reply};

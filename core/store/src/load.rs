@@ -1,7 +1,10 @@
 //! Building a store again from the rows of a checkpoint or snapshot.
 
+mod verify;
+
 use std::sync::Arc;
 
+pub use self::verify::Verifier;
 use crate::access::Policy;
 use crate::checkpoint::{Head, KeptRow, Table, split_reply_key};
 use crate::chunk;
@@ -135,6 +138,7 @@ impl Loader {
             now: head.now,
             epoch: head.epoch,
             lost: head.lost.unwrap_or_default(),
+            incarnation: head.incarnation,
             settings: head.settings,
             level,
             token: head.token.unwrap_or_default(),

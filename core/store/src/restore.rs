@@ -56,6 +56,8 @@ impl Store {
         let Self { state, program } = self;
         state.lost.push((state.revision, epoch));
         (state.epoch, state.revision, state.level) = (epoch, epoch.start(), Level::NEWEST);
+        // The first leader of the new cluster commits another one.
+        state.incarnation = None;
         state.history = History::after(state.revision);
 
         let is_of_keys = |session: &Arc<Session>| {

@@ -11,7 +11,7 @@ use crate::etcd::Leases;
 use crate::hash;
 use crate::history::History;
 use crate::idempotency::Replies;
-use crate::ids::{Family, Key, Revision, SessionId, Timestamp};
+use crate::ids::{Family, Incarnation, Key, Revision, SessionId, Timestamp};
 use crate::level::Level;
 use crate::mvcc::{Keys, Written};
 use crate::program::Program;
@@ -31,6 +31,8 @@ pub struct State {
     pub(crate) epoch: Epoch,
     /// Of each restore, the revision that it was made from and the epoch that it began: nothing between is in this state.
     pub(crate) lost: Vec<(Revision, Epoch)>,
+    /// See [`Store::incarnation`] and [`Store::incarnation_revision`].
+    pub(crate) incarnation: Option<(Incarnation, Revision)>,
     pub(crate) settings: Settings,
     pub(crate) level: Level,
     /// The greatest fencing token ever given at level 2 and above.
@@ -187,6 +189,18 @@ impl Store {
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.state.epoch
+    }
+    /// Identifies this bootstrap, restore or recovery of the cluster. `None` below level 7, and until the first leader has
+    /// committed one. It is not part of [`Self::hash`], because setting it does not change the revision.
+    #[must_use]
+    pub fn incarnation(&self) -> Option<Incarnation> {
+        self.state.incarnation.map(|(id, _)| id)
+    }
+    /// The revision at which the incarnation was set. An earlier state of this cluster without an incarnation, such as a
+    /// backup from before an upgrade, has at most this revision.
+    #[must_use]
+    pub fn incarnation_revision(&self) -> Option<Revision> {
+        self.state.incarnation.map(|(_, revision)| revision)
     }
     /// If a revision is one that a restore has lost: the last one before it that it has kept.
     #[must_use]

@@ -9,6 +9,7 @@ mod expiry;
 mod handover;
 mod hashes;
 mod history;
+pub mod incarnation;
 pub mod level;
 mod renewals;
 mod room;
@@ -29,6 +30,7 @@ pub fn duties(node: &Arc<Inner>) -> Vec<futures::future::BoxFuture<'static, ()>>
         Box::pin(renewals::run(node.clone())),
         Box::pin(history::run(node.clone())),
         Box::pin(level::run(node.clone())),
+        Box::pin(incarnation::run(node.clone())),
         Box::pin(settings::run(node.clone())),
         Box::pin(timers::run(node.clone())),
         Box::pin(clocks::run(node.clone())),

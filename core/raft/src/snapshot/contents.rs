@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use coracle_store::checkpoint::Table;
-use coracle_store::{Family, Level, LoadError, Revision, Settings, Timestamp};
+use coracle_store::{Family, Incarnation, Level, LoadError, Revision, Settings, Timestamp};
 use minicbor::Decode;
 use minicbor::bytes::ByteArray;
 
@@ -41,6 +41,9 @@ pub struct Head {
     pub compacted: Revision,
     #[n(5)]
     hash: ByteArray<16>,
+    /// The incarnation, and the revision at which it was set. `None` in a snapshot taken below level 7.
+    #[n(12)]
+    pub incarnation: Option<(Incarnation, Revision)>,
 }
 
 /// Records, and their bytes before compression.
@@ -96,4 +99,19 @@ pub fn survey(
     }
     let (level, head) = head.ok_or_else(|| wrong(Table::Head, LoadError::Headless))?;
     Ok(Contents { position: reader.position().clone(), level, head, families, bytes: reader.offset() })
+}
+
+/// Read only the beginning of a snapshot: its position and its head row. The rest of the file is not checked.
+///
+/// # Errors
+/// As [`survey`].
+pub fn peek(bytes: impl Read, file: &Path) -> Result<(Position, Head), Error> {
+    let mut reader = Reader::of(bytes, file)?;
+    let head = match reader.next()? {
+        Some((Table::Head, _, row)) => Head::of(row),
+        _ => Err(LoadError::Headless),
+    };
+    let wrong =
+        |e: LoadError| Error::Row { file: file.to_owned(), table: name(Table::Head), source: e.into() };
+    Ok((reader.position().clone(), head.map_err(wrong)?.1))
 }

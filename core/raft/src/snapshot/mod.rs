@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use coracle_store::checkpoint::Table;
 
-pub use self::contents::{Amount, Contents, Head, survey};
+pub use self::contents::{Amount, Contents, Head, peek, survey};
 pub use self::format::{FORMAT, MAGIC};
 pub use self::incoming::Incoming;
 use self::reader::Reader;

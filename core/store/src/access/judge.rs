@@ -146,6 +146,7 @@ impl Judge<'_> {
             | Action::Doubt(..)
             | Action::Advance
             | Action::Raise(_)
+            | Action::SetIncarnation(_)
             | Action::TakeBack(_)
             | Action::Proven(..) => self.need(Need::everything()),
         }

@@ -125,4 +125,11 @@ impl Replies {
         self.unsaved.long = self.next();
         Some(())
     }
+
+    /// Drop the loaded rows, except for the last block, against which the next one is checked.
+    pub fn release_loaded(&mut self) {
+        let last = self.blocks.pop_back();
+        let first = self.first + self.blocks.len() as u64;
+        *self = Self { first, blocks: last.into_iter().collect(), ..Self::default() };
+    }
 }

@@ -6,6 +6,7 @@ mod access;
 mod commands;
 mod etcd;
 mod golden;
+mod incarnation;
 mod model;
 mod properties;
 mod replies;

@@ -1,0 +1,74 @@
+//! The checks of a [`Loader`] without the state: each row is dropped once it has been checked.
+
+use super::{LoadError, Loader};
+use crate::checkpoint::Table;
+use crate::claim::Claims;
+use crate::hash;
+use crate::ids::{Family, Revision};
+use crate::program::NoProgram;
+use crate::session::Session;
+
+/// Accepts the rows that a [`Loader`] accepts, and needs memory for one row only.
+pub struct Verifier {
+    loader: Loader,
+    /// Sum of the hashes of the key rows so far.
+    sum: u128,
+    /// Revision of the newest change in the history so far.
+    newest: Option<Revision>,
+    scratch: Vec<u8>,
+}
+
+impl Default for Verifier {
+    fn default() -> Self {
+        Self { loader: Loader::new(Box::new(NoProgram)), sum: 0, newest: None, scratch: Vec::new() }
+    }
+}
+
+impl Verifier {
+    /// Check one row. Rows come in the order that [`Loader`] requires.
+    ///
+    /// # Errors
+    /// The row does not decode, or does not follow the rows before it.
+    pub fn row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        let loader = &mut self.loader;
+        loader.row(table, key, value)?;
+        let misfit = |reason: &str| LoadError::Row { table, reason: reason.into() };
+        let compacted = loader.head.as_ref().ok_or(LoadError::Headless)?.1.compacted;
+        for (key, record) in loader.keys.drain(..) {
+            if key.family() == Family::SESSION && Session::decode(&record.value).is_err() {
+                return Err(misfit("a session that does not decode"));
+            }
+            self.sum = self.sum.wrapping_add(hash::row(&key, &record, &mut self.scratch));
+        }
+        for change in loader.chunks.drain(..).flatten().filter(|change| change.revision > compacted) {
+            if change.revision != self.newest.unwrap_or(compacted).next() {
+                return Err(misfit("a gap in the history"));
+            }
+            self.newest = Some(change.revision);
+        }
+        if table == Table::Replies {
+            loader.former_replies.clear();
+            loader.replies.release_loaded();
+            loader.claims = Claims::default();
+        }
+        Ok(())
+    }
+
+    /// Check the rows against the head row.
+    ///
+    /// # Errors
+    /// As [`Loader::finish`].
+    pub fn finish(self) -> Result<(), LoadError> {
+        let (_, head, _) = self.loader.head.ok_or(LoadError::Headless)?;
+        let expected = u128::from_be_bytes(*head.hash);
+        let actual = hash::state(self.sum, head.revision, head.epoch.0);
+        if actual != expected {
+            return Err(LoadError::Hash { expected, actual });
+        }
+        if self.newest.unwrap_or(head.compacted) != head.revision {
+            let reason = "the history ends before the revision".into();
+            return Err(LoadError::Row { table: Table::Changes, reason });
+        }
+        Ok(())
+    }
+}

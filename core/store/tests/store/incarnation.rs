@@ -1,0 +1,40 @@
+//! The incarnation: set once from level 7 on, kept in the rows, cleared by a restore.
+
+use coracle_store::program::NoProgram;
+use coracle_store::{
+    Action, Command, Incarnation, Level, Loader, Principal, Refusal, Reply, Store, Timestamp,
+};
+
+fn set(store: &mut Store, id: u64) -> Reply {
+    let (principal, action) = (Principal("cluster".into()), Action::SetIncarnation(Incarnation(id)));
+    store.apply(Timestamp(1), &Command { principal, idempotency: None, guards: Vec::new(), action }.encode())
+}
+
+#[test]
+fn the_first_incarnation_stays_until_a_restore() {
+    let mut store = Store::new(Box::new(NoProgram), Level::SEVEN);
+    let (revision, hash) = (store.revision(), store.hash());
+    assert_eq!(store.incarnation(), None);
+    set(&mut store, 7);
+    set(&mut store, 8);
+    assert_eq!((store.incarnation(), store.revision(), store.hash()), (Some(Incarnation(7)), revision, hash));
+
+    let mut loader = Loader::new(Box::new(NoProgram));
+    for row in store.rows() {
+        loader.row(row.table, &row.key, &row.value.unwrap()).unwrap();
+    }
+    let mut store = loader.finish().unwrap();
+    assert_eq!((store.incarnation(), store.incarnation_revision()), (Some(Incarnation(7)), Some(revision)));
+
+    store.begin_epoch(store.next_epoch());
+    assert_eq!(store.incarnation(), None);
+    set(&mut store, 9);
+    assert_eq!(store.incarnation(), Some(Incarnation(9)));
+}
+
+#[test]
+fn below_level_seven_there_is_no_incarnation() {
+    let mut store = Store::new(Box::new(NoProgram), Level::SIX);
+    assert_eq!(set(&mut store, 7).result, Err(Refusal::Malformed));
+    assert_eq!(store.incarnation(), None);
+}
