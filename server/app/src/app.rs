@@ -11,8 +11,8 @@ use coracle_host::{Config, otlp};
 use coracle_raft::node::Node;
 use coracle_raft::world;
 use coracle_store::{Epoch, Revision, SessionId, Store};
-use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout_at};
 
 use crate::access::Gate;
 use crate::aliases::Aliases;
@@ -46,6 +46,9 @@ pub struct Shared {
     /// Receivers that wait, by what they receive from.
     pub receivers: Lines,
     pub requests: Bound,
+    /// Requests in [`App::admit_queued`], and the signal that a place has become free.
+    queued: Bound,
+    freed: Notify,
     pub waiters: Bound,
     pub streams: Bound,
     /// Large bodies on their way.
@@ -84,6 +87,8 @@ impl App {
             divisions: Divisions::default(),
             receivers: Lines::default(),
             requests: Bound::new(config.max_requests),
+            queued: Bound::new(usize::MAX),
+            freed: Notify::new(),
             waiters: Bound::new(config.max_waiters),
             streams: Bound::new(config.max_streams),
             unsent: Unsent::new(config.max_unsent.map_or(u64::MAX, |max| max.0)),
@@ -111,6 +116,27 @@ impl App {
             self.requests.add();
         }
         Some(Admitted { app: self.clone(), kind: Kind::Request })
+    }
+
+    /// Waits for a place among the requests worked on, for protocols whose clients do not retry. The caller bounds the
+    /// memory of the requests that wait.
+    ///
+    /// # Errors
+    /// `overloaded` after the request timeout.
+    pub async fn admit_queued(&self) -> Result<Admitted, Fault> {
+        let _queued = self.bounded(&self.queued, Kind::Queued, Code::Overloaded)?;
+        let deadline = self.deadline();
+        loop {
+            let mut freed = std::pin::pin!(self.freed.notified());
+            freed.as_mut().enable();
+            if let Some(place) = self.admit(|| false) {
+                return Ok(place);
+            }
+            if timeout_at(deadline, freed).await.is_err() {
+                let detail = format!("too many requests at once max={}", self.requests.max);
+                return self.admit(|| false).ok_or_else(|| Fault::new(Code::Overloaded, detail));
+            }
+        }
     }
 
     /// Take a place among those who wait.
@@ -279,6 +305,7 @@ pub struct Admitted {
 #[derive(Clone, Copy)]
 enum Kind {
     Request,
+    Queued,
     Waiter,
     Stream,
     EtcdWatch,
@@ -287,7 +314,13 @@ enum Kind {
 impl Drop for Admitted {
     fn drop(&mut self) {
         match self.kind {
-            Kind::Request => self.app.requests.sub(),
+            Kind::Request => {
+                self.app.requests.sub();
+                if self.app.queued.now() > 0 {
+                    self.app.freed.notify_one();
+                }
+            }
+            Kind::Queued => self.app.queued.sub(),
             Kind::Waiter => self.app.waiters.sub(),
             Kind::Stream => self.app.streams.sub(),
             Kind::EtcdWatch => self.app.etcd.watches.sub(),

@@ -10,12 +10,16 @@ pub mod lease;
 pub mod line;
 pub mod watch;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
+use coracle_raft::node::Circumstance;
 use coracle_store::etcd::{Ask, FIRST};
 use coracle_store::{Action, Level, Outcome, Reply, Revision, Selection};
 
+use crate::backoff::Backoff;
 use crate::read::Freshness;
+use crate::rest::Leave;
 use crate::write::Done;
 use crate::{App, Bound, Caller, Fault};
 
@@ -25,16 +29,29 @@ pub const VERSION: &str = "3.7.0";
 /// Watches of one node, on however few streams.
 const WATCHES: usize = 1_000_000;
 
+/// etcd ends streams that require a leader 3 to 5 seconds after it has lost contact with one.
+const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
+
 /// What a node keeps for the clients of etcd.
 pub struct Clients {
     /// The newest revision that a write through this node has come to.
     told: AtomicU64,
+    /// A call has reached a leader since this node started.
+    has_had_leader: AtomicBool,
     pub watches: Bound,
+}
+
+impl Clients {
+    fn note_leader(&self) {
+        if !self.has_had_leader.load(Ordering::Relaxed) {
+            self.has_had_leader.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Default for Clients {
     fn default() -> Self {
-        Self { told: AtomicU64::new(0), watches: Bound::new(WATCHES) }
+        Self { told: AtomicU64::new(0), has_had_leader: AtomicBool::new(false), watches: Bound::new(WATCHES) }
     }
 }
 
@@ -56,6 +73,47 @@ pub fn speaker(app: &App) -> Speaker {
 #[must_use]
 pub fn revision(app: &App) -> Revision {
     app.node.announced().max(Revision(app.etcd.told.load(Ordering::Acquire))).max(FIRST)
+}
+
+/// Coracle's name for one of etcd's health checks. Other names are returned unchanged.
+#[must_use]
+pub fn health_check(name: &str) -> &str {
+    match name {
+        "serializable_read" => "stopped",
+        "linearizable_read" => "read",
+        "data_corruption" => "hash",
+        other => other,
+    }
+}
+
+/// Whether streams that require a leader end with `no leader`, which clients treat as final.
+///
+/// Never at a node that is stopping or has had no leader since it started: etcd serves no clients at those times.
+#[must_use]
+pub fn has_lost_leader(app: &App) -> bool {
+    // It is measured four times a second, and is the maximum until the first measurement succeeds.
+    let staleness = app.node.staleness();
+    let has_had_leader = staleness < Duration::MAX || app.etcd.has_had_leader.load(Ordering::Relaxed);
+    let is_long_ago = staleness >= app.node.timing().scale(LEADER_LOST_AFTER);
+    has_had_leader && is_long_ago && app.is_cut_off() && !app.is_draining()
+}
+
+/// Waits for the end of an election, for a call that requires a leader.
+///
+/// # Errors
+/// `no_leader` if the node is cut off, for a stream by [`has_lost_leader`], or after the request timeout. `shutting_down`.
+pub async fn await_leader(app: &App, is_stream: bool) -> Result<(), Fault> {
+    let (deadline, mut backoff) = (app.deadline(), Backoff::UNTIL_DEADLINE);
+    while app.leader().is_none() {
+        if is_stream && app.is_draining() {
+            return Err(Leave::Draining.into());
+        }
+        let is_lost = if is_stream { has_lost_leader(app) } else { app.is_cut_off() };
+        if is_lost || !backoff.pause(deadline).await {
+            return Err(Circumstance::NoLeader.into());
+        }
+    }
+    Ok(())
 }
 
 /// Make sure that all members know etcd's rules, and that the revision is not 0, which to its clients is none.
@@ -81,7 +139,9 @@ async fn ask(app: &App, caller: Caller, ask: Ask) -> Result<Done<Outcome>, Fault
 
 pub(crate) async fn propose(app: &App, caller: Caller, action: Action) -> Result<Reply, Fault> {
     ready(app, &caller).await?;
-    let reply = app.propose(caller, action).await?;
+    // etcd accepts any burst of writes, and its clients do not retry them.
+    let reply = app.propose_with(caller, action, Backoff::UNTIL_DEADLINE).await?;
+    app.etcd.note_leader();
     app.etcd.told.fetch_max(reply.revision.0, Ordering::AcqRel);
     Ok(reply)
 }
@@ -93,7 +153,11 @@ pub(crate) async fn propose(app: &App, caller: Caller, action: Action) -> Result
 pub async fn settle(app: &App, caller: &Caller, what: &Selection, is_local: bool) -> Result<(), Fault> {
     ready(app, caller).await?;
     let min_revision = is_local.then(|| Revision(app.etcd.told.load(Ordering::Acquire)));
-    app.settle(caller, what, Freshness { stale: is_local, max_stale: None, min_revision }).await
+    app.settle(caller, what, Freshness { stale: is_local, max_stale: None, min_revision }).await?;
+    if !is_local {
+        app.etcd.note_leader();
+    }
+    Ok(())
 }
 
 /// The same for what an operator needs most when the cluster is broken: without a majority, what this node has will do.

@@ -25,6 +25,7 @@ pub mod unsent;
 pub mod write;
 
 pub mod access;
+mod backoff;
 pub mod backup;
 pub mod barrier;
 pub mod census;

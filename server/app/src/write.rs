@@ -6,6 +6,7 @@ use coracle_recipes::{self as recipes, Verb};
 use coracle_store::{Action, Operation, Outcome, Refusal, Reply, Revision};
 
 use crate::access::Blind;
+use crate::backoff::Backoff;
 use crate::refusal::refused;
 use crate::{App, Caller, Fault};
 
@@ -69,7 +70,21 @@ impl App {
     ///
     /// # Errors
     /// It is not known to be there in time.
-    pub(crate) async fn propose(&self, mut caller: Caller, action: Action) -> Result<Reply, Circumstance> {
+    pub(crate) fn propose(
+        &self,
+        caller: Caller,
+        action: Action,
+    ) -> impl Future<Output = Result<Reply, Circumstance>> {
+        self.propose_with(caller, action, Backoff::NONE)
+    }
+
+    /// As [`App::propose`]. While the leader has too many proposals, it retries as `backoff` allows.
+    pub(crate) async fn propose_with(
+        &self,
+        mut caller: Caller,
+        action: Action,
+        mut backoff: Backoff,
+    ) -> Result<Reply, Circumstance> {
         let (deadline, mut former, blind) = (caller.deadline, caller.former_fingerprint, caller.blind.take());
         let mut command = caller.command(action);
         let mut is_former = former.is_some() && !self.knows_claims();
@@ -77,7 +92,10 @@ impl App {
             if is_former && let Some((key, former)) = command.idempotency.as_mut().zip(former.take()) {
                 key.fingerprint = former;
             }
-            let mut reply = self.node.propose(&command, deadline).await?;
+            let mut reply = match self.node.propose(&command, deadline).await {
+                Err(Circumstance::Overloaded) if Box::pin(backoff.pause(deadline)).await => continue,
+                decided => decided?,
+            };
             // The first request with this key may have come before the level rose.
             is_former = former.is_some() && matches!(reply.result, Err(Refusal::IdempotencyKeyReused));
             if !is_former {

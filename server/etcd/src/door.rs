@@ -1,18 +1,19 @@
 //! ① Which requests are etcd's, and by which of its doors they come.
 
+use std::error::Error;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use coracle_app::App;
 use coracle_app::access::Visitor;
-use http::{HeaderValue, Version, header};
+use http::{HeaderValue, Request, StatusCode, Version, header};
+use http_body_util::BodyExt;
+use tonic::Status;
 
 use crate::intake::Intake;
 use crate::message::Response;
 use crate::methods::{self, Method};
-use crate::{gateway, grpc, maintenance, v2};
-
-/// As it comes from a connection.
-pub type Request = http::Request<hyper::body::Incoming>;
+use crate::{gateway, grpc, health, v2};
 
 /// Where a request leads. `None` is a method that there is not.
 #[derive(Clone, Copy)]
@@ -24,11 +25,13 @@ enum Door {
     Json(Option<&'static Method>),
     V2(v2::Route),
     Health,
+    /// `/livez/NAME` or `/readyz/NAME`, by the route that it is counted under.
+    Check(&'static str),
 }
 
 /// The route of a request, if it is one for etcd.
 #[must_use]
-pub fn route(request: &Request) -> Option<Route> {
+pub fn route<B>(request: &Request<B>) -> Option<Route> {
     let path = request.uri().path();
     if is_grpc(request) {
         return Some(Route(Door::Grpc(methods::by_grpc(path))));
@@ -41,11 +44,28 @@ pub fn route(request: &Request) -> Option<Route> {
     if let Some(route) = v2::Route::of(path) {
         return Some(Route(Door::V2(route)));
     }
+    for (prefix, route) in [("/livez/", "/livez/{check}"), ("/readyz/", "/readyz/{check}")] {
+        if path.starts_with(prefix) {
+            return Some(Route(Door::Check(route)));
+        }
+    }
     (path == "/health").then_some(Route(Door::Health))
 }
 
+/// The response to a request for a host name that is not allowed, in the error format of the request's API.
+#[must_use]
+pub fn reject_host<B>(request: &Request<B>, message: &str) -> Response {
+    let mut response = match route(request) {
+        Some(Route(Door::V2(_))) => v2::invalid(message),
+        Some(Route(Door::Health | Door::Check(_))) => health::report(Some(message.to_owned())),
+        _ => gateway::refusal(&Status::permission_denied(format!("coracle: {message}"))),
+    };
+    *response.status_mut() = StatusCode::MISDIRECTED_REQUEST;
+    response
+}
+
 /// Only by HTTP/2, which a browser speaks with nobody whose certificate is not for the name that it has asked for.
-fn is_grpc(request: &Request) -> bool {
+fn is_grpc<B>(request: &Request<B>) -> bool {
     let named = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let rest = named.and_then(|named| named.strip_prefix(b"application/grpc"));
     request.version() == Version::HTTP_2 && matches!(rest, Some([] | [b'+' | b';', ..]))
@@ -60,13 +80,13 @@ impl Route {
             Door::Json(method) => method.map_or("", |method| method.json),
             Door::V2(route) => route.name(),
             Door::Health => "/health",
+            Door::Check(route) => route,
         }
     }
 
-    /// Whether a page could make a browser send it. None speaks gRPC, whose clients often name another host than they reach.
     #[must_use]
-    pub fn is_open_to_browsers(self) -> bool {
-        !matches!(self.0, Door::Grpc(_))
+    pub fn is_grpc(self) -> bool {
+        matches!(self.0, Door::Grpc(_))
     }
 
     /// Whether the time of its answer is that of a wait, which says nothing of the node.
@@ -76,15 +96,28 @@ impl Route {
     }
 
     /// Answer the request. It takes its own place among those that are worked on.
-    pub async fn answer(self, app: App, visitor: Arc<Visitor>, request: Request) -> Response {
-        let request = Intake::of(&app, request);
+    pub fn answer<B>(
+        self,
+        app: App,
+        visitor: Arc<Visitor>,
+        request: Request<B>,
+    ) -> impl Future<Output = Response> + use<B>
+    where
+        B: http_body::Body<Data = Bytes, Error = Box<dyn Error + Send + Sync>> + Send + 'static,
+    {
+        let request = request.map(|body| Intake::new(&app, body.boxed_unsync()));
+        self.serve(app, visitor, request)
+    }
+
+    async fn serve(self, app: App, visitor: Arc<Visitor>, request: Request<Intake>) -> Response {
         // What was made of the body takes its room until the answer is there.
         let _load = request.body().load.clone();
         match self.0 {
             Door::Grpc(method) => grpc::answer(app, visitor, method, request).await,
             Door::Json(method) => Box::pin(gateway::answer(app, visitor, method, request)).await,
             Door::V2(route) => Box::pin(route.answer(app, visitor, request)).await,
-            Door::Health => Box::pin(maintenance::health(&app, request.uri())).await,
+            Door::Health => Box::pin(health::health(&app, request.uri())).await,
+            Door::Check(_) => Box::pin(health::single_check(&app, request.uri())).await,
         }
     }
 }

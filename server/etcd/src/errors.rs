@@ -81,6 +81,30 @@ pub fn status(fault: &Fault) -> Status {
     because(worded(fault), fault)
 }
 
+/// Rewords an error of a call that changes nothing, so that clients retry it if the node is overloaded.
+///
+/// etcd returns `too many requests` only for writes. Its Go client treats that text as final whatever the code is.
+pub fn retry_overload(status: Status) -> Status {
+    match cause(&status) {
+        Some(fault)
+            if matches!(fault.code, Code::Overloaded | Code::TooManyStreams | Code::TooManyWaiters) =>
+        {
+            because(Status::unavailable(format!("coracle: the node is overloaded: {}", fault.detail)), fault)
+        }
+        _ => status,
+    }
+}
+
+/// Rewords `no leader`, after which etcd's Go client gives up a watch, so that the client resumes it.
+pub fn retry_no_leader(status: Status) -> Status {
+    match cause(&status) {
+        Some(fault) if fault.code == Code::NoLeader => {
+            because(Status::unavailable(format!("coracle: waiting for a leader: {}", fault.detail)), fault)
+        }
+        _ => status,
+    }
+}
+
 fn worded(fault: &Fault) -> Status {
     let has = |name, value: &str| fault.facts.contains(&(name, Fact::Text(value.to_owned())));
     match fault.code {

@@ -15,7 +15,7 @@ use tonic::Status;
 
 use crate::call::{Answer, Dialect, Said};
 use crate::errors::{cause, http_status};
-use crate::intake::Intake;
+use crate::intake::{Intake, Load};
 use crate::message::{Request, Response, read_body, streamed, whole, with_retry};
 use crate::methods::{Answers, Method, Requests};
 use crate::serve::{Arrival, Input, Served};
@@ -50,6 +50,10 @@ impl Input for Documents {
         read_body(&self.0, self.1).await.said()
     }
 
+    fn load(&self) -> &Load {
+        &self.1.load
+    }
+
     fn all(self) -> Requests {
         let load = self.1.load.clone();
         documents::split(self.1.into_data_stream()).inspect(move |_| load.clear()).boxed()
@@ -81,7 +85,7 @@ fn lines(answers: Answers) -> Response {
 }
 
 /// Older clients read `error`, newer ones `message`.
-fn refusal(status: &Status) -> Response {
+pub fn refusal(status: &Status) -> Response {
     let body =
         json!({"error": status.message(), "code": i32::from(status.code()), "message": status.message()});
     with_retry(whole(http_status(status.code()), JSON, body.to_string()), cause(status))

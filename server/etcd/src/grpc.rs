@@ -79,6 +79,10 @@ impl Input for Messages {
         }
     }
 
+    fn load(&self) -> &Load {
+        &self.load
+    }
+
     fn all(self) -> Requests {
         let Self { stream, load, .. } = self;
         stream.map_err(too_large).inspect(move |_| load.clear()).boxed()

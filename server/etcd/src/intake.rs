@@ -1,7 +1,4 @@
-//! ① The body of a request as it comes in: counted while it is large, and heard out if nobody wants the rest.
-//!
-//! HTTP/2 forgets a stream that was answered before its request had ended. What comes for it then counts as an error, and
-//! so many of those end the connection, with all other calls on it.
+//! ① The body of a request as it arrives. It counts against `--max-unsent` if it is large, or if its request is queued.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,13 +8,13 @@ use bytes::Bytes;
 use coracle_api::Code;
 use coracle_app::unsent::{SMALL, TakenIn};
 use coracle_app::{App, Fault};
-use http::Version;
 use http_body::{Body, Frame};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use tonic::Status;
 
-use crate::errors;
+use crate::{errors, message};
+
+/// The memory of a queued request apart from its body: its task, its headers and its HTTP/2 stream.
+const QUEUED_BYTES: usize = 8 * 1024;
 
 /// What has come of the message at hand. It counts against `--max-unsent` for as long as a clone of this lives.
 #[derive(Clone, Default)]
@@ -35,11 +32,21 @@ impl Load {
         if more == 0 || self.add(app, more) { Ok(message) } else { Err(overloaded()) }
     }
 
+    /// Reserves memory for a request that has to wait. From now on, every byte of its body counts.
+    pub fn enqueue(&self, app: &App) -> Result<(), Fault> {
+        let taken_in = &mut self.lock().1;
+        if taken_in.is_some() || taken_in.insert(TakenIn::nothing(app.unsent.clone())).take_in(QUEUED_BYTES) {
+            return Ok(());
+        }
+        Err(Fault::new(Code::Overloaded, "queued requests exceed --max-unsent"))
+    }
+
     /// False if there is no room for large bodies.
     fn add(&self, app: &App, more: usize) -> bool {
         let (bytes, taken_in) = &mut *self.lock();
         *bytes += more;
-        *bytes <= SMALL || taken_in.get_or_insert_with(|| TakenIn::nothing(app.unsent.clone())).take_in(more)
+        (*bytes <= SMALL && taken_in.is_none())
+            || taken_in.get_or_insert_with(|| TakenIn::nothing(app.unsent.clone())).take_in(more)
     }
 
     fn lock(&self) -> MutexGuard<'_, (usize, Option<TakenIn>)> {
@@ -48,22 +55,19 @@ impl Load {
 }
 
 fn overloaded() -> Status {
-    errors::status(&Fault::new(Code::Overloaded, ""))
+    errors::status(&Fault::new(Code::Overloaded, "requests in transit exceed --max-unsent"))
 }
 
 /// See the module.
 pub struct Intake {
-    /// `None` behind its end.
-    body: Option<Incoming>,
-    is_multiplexed: bool,
+    body: message::Body,
     app: App,
     pub load: Load,
 }
 
 impl Intake {
-    pub fn of(app: &App, request: http::Request<Incoming>) -> http::Request<Self> {
-        let is_multiplexed = request.version() == Version::HTTP_2;
-        request.map(|body| Self { body: Some(body), is_multiplexed, app: app.clone(), load: Load::default() })
+    pub fn new(app: &App, body: message::Body) -> Self {
+        Self { body, app: app.clone(), load: Load::default() }
     }
 }
 
@@ -75,37 +79,14 @@ impl Body for Intake {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Some(body) = &mut self.body else { return Poll::Ready(None) };
-        Poll::Ready(match ready!(Pin::new(body).poll_frame(context)) {
-            Some(Ok(frame)) if self.load.add(&self.app, frame.data_ref().map_or(0, Bytes::len)) => {
-                Some(Ok(frame))
-            }
-            Some(Ok(_)) => Some(Err(overloaded())),
-            end => {
-                self.body = None;
-                end.map(|broken| broken.map_err(|error| Status::from_error(error.into())))
-            }
-        })
+        Poll::Ready(ready!(Pin::new(&mut self.body).poll_frame(context)).map(|frame| {
+            let frame = frame.map_err(Status::from_error)?;
+            let fits = self.load.add(&self.app, frame.data_ref().map_or(0, Bytes::len));
+            if fits { Ok(frame) } else { Err(overloaded()) }
+        }))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.as_ref().is_none_or(Incoming::is_end_stream)
-    }
-}
-
-impl Drop for Intake {
-    fn drop(&mut self) {
-        if let Some(mut body) = self.body.take_if(|body| self.is_multiplexed && !body.is_end_stream())
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            let app = self.app.clone();
-            runtime.spawn(tokio::time::timeout(app.config.body_timeout.as_duration(), async move {
-                tokio::select! {
-                    biased;
-                    () = async { while let Some(Ok(_)) = body.frame().await {} } => {}
-                    () = app.drained() => {}
-                }
-            }));
-        }
+        self.body.is_end_stream()
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use coracle_api::Code::PermissionDenied;
 use coracle_app::access::Want;
-use coracle_app::etcd::lease;
+use coracle_app::etcd::{has_lost_leader, lease};
 use coracle_app::rest::{Leave, Woken};
 use coracle_store::access::{Names, Use, Verb};
 use coracle_store::etcd::LONGEST_TTL;
@@ -73,7 +73,7 @@ pub fn keep_alive(
         let _place = place;
         loop {
             match app.rest(future::pending::<()>(), None).await {
-                Woken::Leave(why) if needs_leader || why == Leave::Draining => {
+                Woken::Leave(why) if why == Leave::Draining || (needs_leader && has_lost_leader(&app)) => {
                     return Some(Err(why.into()).said());
                 }
                 _ => {}

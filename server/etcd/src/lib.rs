@@ -3,6 +3,7 @@
 //! What is routed stands in [`methods`]; what differs from etcd in `docs/ETCD.md`.
 
 mod call;
+mod deadline;
 mod door;
 mod errors;
 mod gate;
@@ -16,6 +17,7 @@ mod wire;
 
 mod auth;
 mod cluster;
+mod health;
 mod kv;
 mod lease;
 mod line;
@@ -24,5 +26,5 @@ mod snapshot;
 mod v2;
 mod watch;
 
-pub use door::{Request, Route, route};
+pub use door::{Route, reject_host, route};
 pub use message::{Body, Response};

@@ -1,17 +1,13 @@
-//! ① ⑦ The service Maintenance, and the checks of health.
+//! ① ⑦ The service Maintenance, and the gRPC health check.
 
 use coracle_app::access::Ending;
 use coracle_app::etcd::{VERSION, kv};
 use coracle_app::{App, cluster, health, member};
 use coracle_store::Revision;
-use http::{StatusCode, Uri};
-use serde_json::json;
 
 use crate::call::{Answer, Call, Said};
 use crate::errors;
 use crate::gate::Access;
-use crate::gateway::JSON;
-use crate::message::{Response, whole};
 use crate::wire::cluster::{
     Alarm, AlarmRequest, AlarmResponse, HashResponse, HealthResponse, StatusResponse,
 };
@@ -23,7 +19,7 @@ const NOSPACE: i32 = 1;
 const CORRUPT: i32 = 2;
 
 /// Of this node. They are what is so, and end by themselves.
-fn alarms(app: &App) -> Vec<(i32, &'static str)> {
+pub fn alarms(app: &App) -> Vec<(i32, &'static str)> {
     let alarms =
         [(health::is_full(app), (NOSPACE, "NOSPACE")), (cluster::status(app).diverged, (CORRUPT, "CORRUPT"))];
     alarms.into_iter().filter_map(|(is_on, alarm)| is_on.then_some(alarm)).collect()
@@ -100,25 +96,4 @@ pub async fn downgrade(_: Call, _: Nothing) -> Answer<Bare> {
 /// gRPC's own check, which probes of Kubernetes make.
 pub async fn check(call: Call, _: Nothing) -> Answer<HealthResponse> {
     Ok(HealthResponse { status: if call.app.is_leaving() { 2 } else { 1 } })
-}
-
-/// `GET /health`: as `/readyz`, or as `/livez` with `serializable=true`; and no alarm is on but for those of `exclude=`.
-pub async fn health(app: &App, uri: &Uri) -> Response {
-    let has = |pair: &str| uri.query().is_some_and(|query| query.split('&').any(|given| given == pair));
-    let checks = if has("serializable=true") {
-        health::is_alive(app)
-    } else {
-        health::is_ready(app, app.deadline()).await
-    };
-    let alarm = alarms(app).into_iter().find(|(_, name)| !has(&format!("exclude={name}")));
-    // These two are the alarms.
-    let mut others = checks.into_iter().filter(|(name, _)| !["space", "hash"].contains(name));
-    // Anybody may ask: a closed cluster says only which check fails.
-    let told = |(name, wrong): (&str, Option<String>)| {
-        wrong.map(|it| if app.is_closed() { name.to_owned() } else { it })
-    };
-    let reason = alarm.map(|(_, name)| format!("ALARM {name}")).or_else(|| others.find_map(told));
-    let status = if reason.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
-    let body = json!({"health": reason.is_none().to_string(), "reason": reason.unwrap_or_default()});
-    whole(status, JSON, body.to_string())
 }

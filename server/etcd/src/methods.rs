@@ -152,9 +152,22 @@ impl Method {
         !self.frees() && self.json != "/v3/kv/txn"
     }
 
-    /// What frees is taken even at overload, and so is what operators look at.
+    pub fn is_stream(&self) -> bool {
+        !matches!(self.run, Run::Once(_))
+    }
+
+    /// Whether a client may repeat it without asking the application. Renewals and logins count as such.
+    pub fn is_repeatable(&self) -> bool {
+        self.access.reads() || matches!(self.access, Anybody | Unasked)
+    }
+
+    /// What frees is taken even at overload, and so is what operators look at. Watches count against `--max-streams`.
     pub fn is_always_taken(&self) -> bool {
-        self.frees() || self.json.ends_with("/status") || self.json.ends_with("/alarm")
+        self.frees()
+            || self.is_watch()
+            || self.grpc.ends_with("/Check")
+            || self.json.ends_with("/status")
+            || self.json.ends_with("/alarm")
     }
 }
 

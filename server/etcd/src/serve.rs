@@ -6,16 +6,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use coracle_api::Code;
 use coracle_app::access::{Counted, Proof, Vigil, Visitor};
-use coracle_app::{App, Fault};
-use futures::{StreamExt, TryFutureExt};
+use coracle_app::{App, Fault, etcd};
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use http::{HeaderMap, HeaderValue, header};
+use tokio::time::Instant;
 use tonic::Status;
 
 use crate::call::{Answer, Call, Dialect, Said};
 use crate::gate::exit::{Exit, Note, lapse, watched};
 use crate::gate::{Access, Guest};
+use crate::intake::Load;
 use crate::methods::{Answers, Method, Requests, Run};
-use crate::{errors, watch};
+use crate::{deadline, errors, watch};
 
 /// How long the request of who is refused is waited for: HTTP/1 cannot go on behind one that was not read.
 pub const HEARING: Duration = Duration::from_secs(1);
@@ -27,6 +29,7 @@ pub struct Arrival {
     dialect: Dialect,
     proof: Proof,
     needs_leader: bool,
+    deadline: Option<Instant>,
 }
 
 /// The rest of it.
@@ -34,6 +37,7 @@ pub trait Input {
     /// Its only message.
     async fn one(self) -> Answer<Bytes>;
     fn all(self) -> Requests;
+    fn load(&self) -> &Load;
 }
 
 pub enum Served {
@@ -57,16 +61,43 @@ impl Arrival {
         let proof =
             Proof::of(token.or_else(|| headers.get(header::AUTHORIZATION)).map(HeaderValue::as_bytes));
         let needs_leader = headers.get(leader).is_some_and(|value| value == "true");
-        Self { guest: Guest::new(app, visitor, what), method, dialect, proof, needs_leader }
+        Self {
+            guest: Guest::new(app, visitor, what),
+            method,
+            dialect,
+            proof,
+            needs_leader,
+            deadline: deadline::of(headers),
+        }
     }
 
+    /// Serves the call within its deadline, and words its errors so that clients retry what they would not see from etcd.
     pub async fn serve(self, input: impl Input) -> Answer<Served> {
-        let Self { mut guest, method, dialect, proof, needs_leader } = self;
-        if needs_leader && guest.app.leader().is_none() {
-            return Err(errors::no_leader());
+        let Self { method, needs_leader, deadline, .. } = self;
+        let app = self.guest.app.clone();
+        let reword = move |status| {
+            let status = if method.is_repeatable() { errors::retry_overload(status) } else { status };
+            let resumes = method.is_stream() && !(needs_leader && etcd::has_lost_leader(&app));
+            if resumes { errors::retry_no_leader(status) } else { status }
+        };
+        match deadline::call(deadline, std::pin::pin!(self.admit(input))).await {
+            Ok(Served::Stream(answers)) => {
+                Ok(Served::Stream(deadline::stream(deadline, answers.map_err(reword).boxed())))
+            }
+            other => other.map_err(reword),
         }
-        let overloaded = || errors::status(&Fault::new(Code::Overloaded, ""));
-        let place = guest.app.admit(|| method.is_always_taken()).ok_or_else(overloaded)?;
+    }
+
+    async fn admit(self, input: impl Input) -> Answer<Served> {
+        let Self { mut guest, method, dialect, proof, needs_leader, .. } = self;
+        if needs_leader && guest.app.leader().is_none() {
+            input.load().enqueue(&guest.app).said()?;
+            Box::pin(etcd::await_leader(&guest.app, method.is_stream())).await.said()?;
+        }
+        let place = guest.app.admit(|| method.is_always_taken());
+        if place.is_none() {
+            input.load().enqueue(&guest.app).said()?;
+        }
         if let Err(fault) = guest.enter(method.access, &proof, || !method.is_counted()).await {
             drop(place);
             guest.refused(&fault);
@@ -81,9 +112,10 @@ impl Arrival {
         // Whoever sends a head and no body shall not keep those out who are known.
         let is_anybody =
             matches!(method.access, Access::Unasked | Access::Anybody) && guest.pass.is_stranger();
-        let place = Some(place).filter(|_| !(is_anybody && guest.app.is_closed()));
+        let needs_place = !(is_anybody && guest.app.is_closed());
+        let (is_queued, place) = (needs_place && place.is_none(), place.filter(|_| needs_place));
         let call = Call { guest, dialect, needs_leader, note: exit.note.clone(), place };
-        let served = run(method, call, &exit.guest, input).await;
+        let served = run(method, call, &exit.guest, input, is_queued).await;
         let is_nameless = exit.guest.pass.is_stranger() && method.access != Access::Unasked;
         match exit.leave(served, method.access.reads()).map_err(|status| named(status, is_nameless))? {
             Served::Stream(answers) => {
@@ -95,13 +127,20 @@ impl Arrival {
     }
 }
 
-async fn run(method: &Method, call: Call, guest: &Guest, input: impl Input) -> Answer<Served> {
+async fn run(
+    method: &Method,
+    mut call: Call,
+    guest: &Guest,
+    input: impl Input,
+    is_queued: bool,
+) -> Answer<Served> {
     let count = |counted| {
         guest.pass.count(&guest.app, if method.frees() { Counted::Renewals } else { counted }).said()
     };
     match method.run {
         Run::Once(run) => {
-            let answer = run(call, input.one().await?);
+            let request = receive(&mut call, input, is_queued).await?;
+            let answer = run(call, request);
             if !method.waits() {
                 return answer.map_ok(Served::One).await;
             }
@@ -110,12 +149,22 @@ async fn run(method: &Method, call: Call, guest: &Guest, input: impl Input) -> A
             vigil.during(answer).await.said()?.map(Served::One)
         }
         Run::Answers(run) => {
-            let request = input.one().await?;
+            let request = receive(&mut call, input, is_queued).await?;
             count(Counted::Stream)?;
             run(call, request).await.map(Served::Stream)
         }
         Run::Both(run) => count(Counted::Stream).and_then(|()| run(call, input.all())).map(Served::Stream),
     }
+}
+
+/// The only message of a call. A queued call waits for its place after that: an unread message would use up the
+/// connection's flow-control window, which the calls ahead of it need.
+async fn receive(call: &mut Call, input: impl Input, is_queued: bool) -> Answer<Bytes> {
+    let request = input.one().await?;
+    if is_queued {
+        call.place = Some(Box::pin(call.app.admit_queued()).await.said()?);
+    }
+    Ok(request)
 }
 
 /// etcd has other words for who has shown no token at all.

@@ -11,7 +11,7 @@ mod veil;
 use std::sync::Arc;
 
 use coracle_app::access::{Proof, Visitor, admin};
-use coracle_app::{App, Fault, etcd};
+use coracle_app::{App, etcd};
 use coracle_store::access::{Kind, Verb};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::json;
@@ -101,9 +101,13 @@ impl Route {
         let (rest, only_reads) =
             (head.uri.path()[self.name().len()..].trim_matches('/'), head.method.is_safe());
         let (access, frees) = (self.access(rest, only_reads), || head.method == http::Method::DELETE);
-        let overloaded = || Fault::new(coracle_api::Code::Overloaded, "this node has too many requests");
         // It is given back with the head of the answer: who waits has a place of another kind.
-        let place = guest.app.admit(|| frees() || self != Self::Keys).ok_or_else(overloaded)?;
+        let place = if let Some(place) = guest.app.admit(|| frees() || self != Self::Keys) {
+            place
+        } else {
+            body.load.enqueue(&guest.app)?;
+            guest.app.admit_queued().await?
+        };
         let proof = Proof::of(head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
         if let Err(fault) = guest.enter(access, &proof, frees).await {
             drop(place);
@@ -152,6 +156,11 @@ impl Route {
             _ => message(StatusCode::NOT_FOUND, "Not found"),
         }
     }
+}
+
+/// The error for a request that is invalid as a whole.
+pub fn invalid(cause: &str) -> Response {
+    Error::new(error::Code::InvalidField, cause).response()
 }
 
 fn message(status: StatusCode, message: &str) -> Response {

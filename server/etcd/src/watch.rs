@@ -7,7 +7,6 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use bytes::Bytes;
-use coracle_api::Code;
 use coracle_app::access::{Pass, Vigil};
 use coracle_app::etcd::kv::floor;
 use coracle_app::etcd::watch::{Told, Wanted, Watches};
@@ -143,12 +142,8 @@ impl Open {
             together: if create.fragment { FRAGMENTED_BYTES } else { all.together },
             ..all
         };
-        let revision = match self.watches.add(&self.call.caller(), id, wanted).await {
-            Err(fault) if fault.code == Code::TooManyStreams => {
-                return refused(&format!("coracle: {}", fault.detail));
-            }
-            added => added.said()?,
-        };
+        // A limit of the node ends the stream: clients retry that, but not the refusal of one watch.
+        let revision = self.watches.add(&self.call.caller(), id, wanted).await.said()?;
         let previous_after = create.prev_kv.then(|| floor(&self.call.app));
         self.forms.insert(id, Form { previous_after, in_fragments: create.fragment, pass });
         Ok(WatchResponse { created: true, ..self.answer(id, revision) })

@@ -180,7 +180,7 @@ settings! {
     peer_tls_key: Option<PathBuf> = "" "FILE" "Its private key, PEM";
     peer_tls_ca: Option<PathBuf> = "" "FILE" "Authority that signs the certificates of all nodes, PEM";
     peer_tls_crl: Option<PathBuf> = "" "FILE" "Certificates of nodes that are revoked: lists of the authorities in --peer-tls-ca, PEM";
-    allowed_host: Vec<hosts::HostPattern> = "" "HOST,..." "Further names clients may use in the Host header (addresses, localhost, the name of this machine and advertised names always are); *.svc.local allows all below it, * all";
+    allowed_host: Vec<hosts::HostPattern> = "" "HOST,..." "Further names clients may use in the Host header without TLS and authentication (addresses, localhost, the name of this machine and advertised names always are); *.svc.local allows all below it, * all";
     quota: ByteSize = "2GiB" "SIZE" "Live data above this refuses growth; if nobody sets it, a new cluster takes a quarter of the memory there is where that is less" => rules::positive;
     history_age: Span = "10m" "DURATION" "Old revisions are kept at least this long, unless the next two are exceeded";
     history_count: u64 = "100000" "N" "Changes kept at most";
@@ -198,7 +198,7 @@ settings! {
     request_timeout: Span = "5s" "DURATION" "A request that has no answer by then gets 503 or 504" => rules::positive;
     header_timeout: Span = "10s" "DURATION" "Time to send the head of a request" => rules::positive;
     body_timeout: Span = "30s" "DURATION" "Time to send the body of a request" => rules::positive;
-    idle_timeout: Span = "2m" "DURATION" "A connection without a request is closed after this" => rules::positive;
+    idle_timeout: Span = "2m" "DURATION" "A connection without a request is closed after this; unless this is set, HTTP/2 connections stay open while there is room" => rules::positive;
     shutdown_delay: Span = "0s" "DURATION" "When asked to stop, serve on for so long while /readyz says 503, so that balancers notice";
     shutdown_grace: Span = "10s" "DURATION" "Time for running requests when stopping";
     checkpoint_interval: Span = "30s" "DURATION" "A checkpoint is written this often while there are changes";

@@ -12,6 +12,7 @@ pub mod front;
 mod gate;
 pub mod guest;
 pub mod hosts;
+mod http2;
 pub mod link;
 pub mod message;
 pub mod metrics;

@@ -36,5 +36,6 @@ pub use door::accept::{Listening, listen};
 pub use door::edge::Edge;
 pub use door::guest::{Guest, Visit};
 pub use door::hosts::Hosts;
+pub use door::message::Request;
 pub use door::probes::Probes;
 pub use routes::openapi::text as document;

@@ -121,9 +121,9 @@ pub async fn ready(edge: &Edge, query: &mut Query, deadline: Instant) -> Answer 
 /// is `[!]name open: why`, and fails nothing.
 pub fn report(query: &mut Query, checks: Checks, doors: &[openings::Door]) -> Answer {
     let verbose = query.flag("verbose")?.unwrap_or(false);
-    let excluded = query.text("exclude")?.unwrap_or_default();
+    let excluded = query.texts("exclude")?.join(",");
     query.done()?;
-    let excluded: Vec<_> = excluded.split(',').collect();
+    let excluded: Vec<_> = excluded.split(',').map(coracle_app::etcd::health_check).collect();
     let (mut text, mut failed) = (String::new(), false);
     for (name, problem) in checks {
         match problem {
@@ -158,19 +158,32 @@ pub fn plain(status: StatusCode, content_type: &'static str, text: String) -> Re
 
 /// `GET /metrics`
 pub async fn metrics(call: Call) -> Answer {
-    scraped(&call.edge, &call.query, &call.headers, &call.pass.sight()).await
+    // The query is ignored, as by etcd: scrape configurations add parameters of their own.
+    scraped(&call.edge, &call.headers, &call.pass.sight()).await
 }
 
-pub async fn scraped(edge: &Edge, query: &Query, headers: &HeaderMap, sight: &Sight) -> Answer {
-    query.done()?;
+pub async fn scraped(edge: &Edge, headers: &HeaderMap, sight: &Sight) -> Answer {
     let text = edge.metrics.render(edge, sight).await;
-    let accepted = || headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    let accepts = |kind| accepted().any(|kinds| kinds.contains(kind));
-    Ok(if accepts("text/plain") && !accepts("application/openmetrics-text") {
+    Ok(if preference(headers, "text/plain") > preference(headers, "application/openmetrics-text") {
         plain(StatusCode::OK, CLASSIC, classic(&text))
     } else {
         plain(StatusCode::OK, OPENMETRICS, text)
     })
+}
+
+/// The weight that `Accept` gives a media type (RFC 9110 12.5.1), and the specificity of the range that it comes from.
+/// `None` if the type is not acceptable.
+fn preference(headers: &HeaderMap, media_type: &str) -> Option<(f32, usize)> {
+    let ranges = ["*/*", &format!("{}/*", media_type.split('/').next()?), media_type];
+    let lines = headers.get_all(header::ACCEPT).iter().filter_map(|line| line.to_str().ok());
+    let matches = lines.flat_map(|line| line.split(',')).filter_map(|element| {
+        let mut parts = element.split(';').map(str::trim);
+        let range = parts.next()?;
+        let specificity = ranges.iter().position(|known| known.eq_ignore_ascii_case(range))?;
+        let weight = parts.find_map(|part| part.strip_prefix(['q', 'Q'])?.strip_prefix('=')?.parse().ok());
+        Some((weight.unwrap_or(1.0_f32), specificity))
+    });
+    matches.max_by(|a, b| a.1.cmp(&b.1).then(a.0.total_cmp(&b.0))).filter(|(weight, _)| *weight > 0.0)
 }
 
 /// `GET /openapi.json`

@@ -289,11 +289,12 @@ async fn etcd_listener(config: &Config) -> Result<Option<TcpListener>, RunError>
 }
 
 /// The protocols of etcd come by the connections of HTTP.
-fn etcd(request: &coracle_etcd::Request) -> Option<Visit> {
+fn etcd(request: &coracle_http::Request) -> Option<Visit> {
     let route = coracle_etcd::route(request)?;
     Some(Visit {
         route: route.name(),
-        is_open_to_browsers: route.is_open_to_browsers(),
+        is_grpc: route.is_grpc(),
+        reject_host: coracle_etcd::reject_host,
         waits: route.waits(),
         answer: Box::new(move |app, visitor, request| Box::pin(route.answer(app, visitor, request))),
     })

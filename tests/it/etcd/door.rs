@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{b64, grpc, refused, v3};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_ports_speak_grpc_under_any_name_and_json_under_their_own() {
+async fn both_ports_speak_grpc_under_any_name_and_reject_web_pages_that_use_one() {
     let port = ports::reserve();
     let cluster = Cluster::start_with(1, &["--etcd-listen", &port.to_string()]).await;
     let named = Http::with(&format!("http://another.example:{port}"), |builder| {
@@ -26,8 +26,13 @@ async fn both_ports_speak_grpc_under_any_name_and_json_under_their_own() {
     }
     // A page whose name has come to mean this machine can send that, by HTTP/1.1.
     let page = cluster.nodes[0].http().post("/etcdserverpb.KV/Put", "").header("host", "another.example");
-    page.header("content-type", "application/grpc").expect(421).await;
-    named.post("/v3/kv/range", "{}").expect(421).await;
+    page.header("origin", "http://another.example")
+        .header("content-type", "application/grpc")
+        .expect(421)
+        .await;
+    named.post("/v3/kv/range", r#"{"key":"aw=="}"#).expect(200).await;
+    named.post("/v3/kv/range", "{}").header("origin", "http://another.example").expect(421).await;
+    assert_eq!(cluster.nodes[0].log().matches("--allowed-host another.example").count(), 1);
     own.post("/v3/kv/put", "{}")
         .header("origin", "http://another.example")
         .refused(403, "cross_origin_denied")

@@ -43,6 +43,11 @@ async fn it_needs_no_certificate_and_has_nothing_of_the_api() {
         ("GET /livez", 200, "\r\n\r\nok\n"),
         ("GET /readyz?verbose", 200, "[+]read ok"),
         ("GET /metrics", 200, "\ncoracle_is_leader 1\n"),
+        ("GET /metrics?a=1&a=2", 200, "\ncoracle_is_leader 1\n"),
+        ("GET /health?exclude=NOSPACE&serializable=true", 200, r#""health":"true""#),
+        ("GET /health", 200, r#""health":"true""#),
+        ("GET /readyz/linearizable_read", 200, "\r\n\r\nok\n"),
+        ("POST /v3/kv/range", 404, "--listen"),
         ("GET /readyz?verbos", 400, "verbos"),
         ("POST /metrics", 405, "allow: GET, HEAD"),
         ("GET /", 404, "--listen"),
@@ -90,6 +95,8 @@ async fn a_node_is_alive_and_not_ready_while_it_waits_to_join_and_while_it_leave
     until(&http, "/livez", 200).await;
     assert!(until(&http, "/readyz", 503).await.starts_with("[-]started failed: "));
     until(&http, "/metrics", 503).await;
+    until(&http, "/health", 503).await;
+    until(&http, "/health?serializable=true", 200).await;
 
     cluster.nodes[0].restart().await;
     until(&http, "/readyz", 200).await;

@@ -223,3 +223,26 @@ async fn no_secret_is_in_a_span() {
     .await;
     assert!(spans.contains("/v1/auth/login") && !spans.contains("PLANTED"), "{spans}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grpc_call_has_rpc_attributes_and_the_http_status_that_was_sent() {
+    let (cluster, collector) = start(1).await;
+    let http = Http::with(&cluster.nodes[0].url(), reqwest::ClientBuilder::http2_prior_knowledge);
+    let revoke = http.post("/etcdserverpb.Lease/LeaseRevoke", b"\0\0\0\0\x02\x08\x07".to_vec());
+    revoke
+        .header("content-type", "application/grpc")
+        .header("traceparent", &traceparent(1))
+        .expect(200)
+        .await;
+    let Call { span, attributes, .. } = collector.call(&trace_id(1)).await;
+    assert_eq!((&*span.name, &span.status), ("etcdserverpb.Lease/LeaseRevoke", &None));
+    for (name, value) in [
+        ("rpc.system", json!("grpc")),
+        ("rpc.service", json!("etcdserverpb.Lease")),
+        ("rpc.method", json!("LeaseRevoke")),
+        ("rpc.grpc.status_code", json!(5)),
+        ("http.response.status_code", json!(200)),
+    ] {
+        assert_eq!(attributes.get(name), Some(&value), "{name}");
+    }
+}

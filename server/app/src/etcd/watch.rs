@@ -188,7 +188,11 @@ impl Watches {
             if is_quiet { Poll::Pending } else { Poll::Ready(()) }
         });
         match self.app.rest(rung, self.beat.map(|(_, at)| at)).await {
-            Woken::Leave(Leave::CutOff) if !self.leaves_when_cut_off => Ok(()),
+            Woken::Leave(Leave::CutOff)
+                if !(self.leaves_when_cut_off && super::has_lost_leader(&self.app)) =>
+            {
+                Ok(())
+            }
             Woken::Leave(why) => Err(why.into()),
             Woken::Changed(()) | Woken::Time => Ok(()),
         }

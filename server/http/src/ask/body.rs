@@ -12,12 +12,11 @@ use coracle_app::unsent::{SMALL, TakenIn, Unsent};
 use coracle_store::ContentType;
 use http::{HeaderMap, header};
 use http_body::Body as _;
-use hyper::body::Incoming;
 use tokio::time::Instant;
 
 use crate::ask::call::Call;
 use crate::ask::misplaced;
-use crate::door::message::Request;
+use crate::door::message::{Incoming, Request};
 use crate::routes::router;
 use crate::say::problem::{Answer, Refused, bad_body, too_large};
 

@@ -12,13 +12,12 @@ use coracle_app::{Admitted, Caller};
 use coracle_store::command::Condition;
 use coracle_store::{ClaimId, Idempotency, SessionId, limits};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
-use hyper::body::Incoming;
 use tokio::time::Instant;
 
 use crate::ask::query::{self, Query};
 use crate::door::edge::Edge;
 use crate::door::link::Link;
-use crate::door::message::Request;
+use crate::door::message::{Incoming, Request};
 use crate::say::problem::{Answer, bad_body, bad_query};
 
 /// Waits are at most this long.

@@ -14,28 +14,23 @@ use coracle_raft::network::stream::Stream;
 use coracle_raft::network::tls::Acceptor;
 use futures::future::OptionFuture;
 use http::header;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::ask::call::Peer;
-use crate::door::activity::{Open, Order, Sweep};
-use crate::door::cork::Cork;
+use crate::door::activity::{Activity, Open, Order, Sweep};
 use crate::door::edge::Edge;
 use crate::door::front::{Ambiguous, Service};
 use crate::door::link::{Gone, Link, Pause};
-use crate::door::message::Request;
-use crate::door::parting;
+use crate::door::message::{Incoming, Request, Response};
 use crate::door::watched::Watched;
+use crate::door::{http2, parting};
 
 /// Head of a request, the request line included.
 pub(super) const HEAD_BYTES: usize = 64 * 1024;
-/// Requests at once on one HTTP/2 connection. Clients of etcd keep one, and some make a stream of each watch.
-const H2_STREAMS: u32 = 16_384;
-/// Requests that are cancelled before they are read: a client gives up all of them, and their retries, while a node is paused.
-const H2_RESETS: usize = 1_024;
 /// What the kernel takes of an answer before it can send it: else it takes 4 MiB for each client that does not read.
 #[cfg(target_os = "linux")]
 const KERNEL_BYTES: u32 = 128 * 1024;
@@ -89,7 +84,6 @@ async fn accept(
     connections: TaskTracker,
 ) {
     let service = Service::new(edge.clone());
-    let servers = Arc::new([server().http1_only(), server().http2_only()]);
     loop {
         // A busy port does not keep the other waiting.
         listeners.reverse();
@@ -122,7 +116,6 @@ async fn accept(
                 let connection = Connection {
                     acceptor: acceptor.clone(),
                     service: service.clone(),
-                    servers: servers.clone(),
                     edge: edge.clone(),
                     sweep: sweep.clone(),
                     stop: stop.clone(),
@@ -138,29 +131,9 @@ async fn accept(
     }
 }
 
-fn server() -> auto::Builder<TokioExecutor> {
-    let mut server = auto::Builder::new(TokioExecutor::new());
-    server.http1().keep_alive(true).half_close(false).max_buf_size(HEAD_BYTES).header_read_timeout(None);
-    server
-        .http2()
-        .timer(TokioTimer::new())
-        .keep_alive_interval(Duration::from_secs(20))
-        .keep_alive_timeout(Duration::from_secs(20))
-        .max_concurrent_streams(H2_STREAMS)
-        .max_header_list_size(u32::try_from(HEAD_BYTES).unwrap_or(u32::MAX))
-        .max_pending_accept_reset_streams(H2_RESETS)
-        .max_local_error_reset_streams(128)
-        .max_send_buf_size(256 * 1024)
-        .initial_stream_window_size(256 * 1024)
-        .initial_connection_window_size(1024 * 1024);
-    server
-}
-
 struct Connection {
     acceptor: Acceptor,
     service: Service,
-    /// For HTTP/1 and for HTTP/2.
-    servers: Arc<[auto::Builder<TokioExecutor>; 2]>,
     edge: Edge,
     sweep: Arc<Sweep>,
     stop: CancellationToken,
@@ -204,13 +177,20 @@ impl Connection {
             order = self.serve(&link, peer, multiplexed) => order,
         };
         if order != Order::Close
-            && !multiplexed
             && let Some(link) = Arc::into_inner(link)
         {
             let within = self.edge.config.body_timeout.as_duration();
             // In a box: what happens once shall not make every connection larger.
-            let linger = Box::pin(async move { parting::linger(link.into_stream().tcp(), within).await });
-            self.stop.run_until_cancelled(linger).await;
+            let silence = if multiplexed { within } else { parting::SILENCE };
+            let linger =
+                Box::pin(async move { parting::linger(link.into_stream().tcp(), silence, within).await });
+            if multiplexed {
+                // An HTTP/2 client sends window updates while it reads, and closes when it has read everything. So a
+                // node that stops waits for it, within its grace period.
+                linger.await;
+            } else {
+                self.stop.run_until_cancelled(linger).await;
+            }
         }
     }
 
@@ -222,45 +202,61 @@ impl Connection {
             activity.multiplex();
         }
         let (service, watched, edge) = (self.service.clone(), activity.clone(), self.edge.clone());
-        let handler = hyper::service::service_fn(move |mut request: Request| {
+        let handler = move |mut request: Request| {
             let (service, peer, edge) = (service.clone(), peer.clone(), edge.clone());
             let open = Open::new(watched.clone(), request.version());
             if watched.take_head(request.headers().contains_key(header::TRANSFER_ENCODING)) {
                 request.extensions_mut().insert(Ambiguous);
             }
             async move { Ok::<_, Gone>(open.until_sent(service.answer(request, peer).await?, edge)) }
+        };
+        let served = async {
+            if multiplexed {
+                let body_timeout = self.edge.config.body_timeout.as_duration();
+                // In a box, so that HTTP/1 connections stay small.
+                Box::pin(http2::serve(link, &activity, body_timeout, handler)).await
+            } else {
+                Ok(serve_http1(link, &activity, handler).await?)
+            }
+        };
+        let mut served = pin!(served);
+        let until_closed = poll_fn(|context| match activity.ordered() {
+            Order::Close => Poll::Ready(Ok(())),
+            Order::GoOn | Order::Finish => served.as_mut().poll(context),
         });
-        let cork = multiplexed.then(Arc::<Cork>::default);
-        let io = TokioIo::new(Watched::new(link.clone(), activity.clone(), cork.clone()));
-        let mut connection = pin!(self.servers[usize::from(multiplexed)].serve_connection(io, handler));
-        let (mut finishing, mut pause) = (false, Pause::default());
-        let served = poll_fn(|context| {
-            match activity.ordered() {
-                Order::GoOn => {}
-                Order::Finish if finishing => {}
-                Order::Finish => {
-                    finishing = true;
-                    connection.as_mut().graceful_shutdown();
-                }
-                Order::Close => return Poll::Ready(Ok(())),
-            }
-            let polled = connection.as_mut().poll(context);
-            if let Some(cork) = &cork
-                && let Poll::Ready(Err(error)) = cork.poll_send(context, link, &activity)
-            {
-                return Poll::Ready(Err(error.into()));
-            }
-            match polled {
-                Poll::Pending => link.poll_closed(context, &mut pause).map(Ok),
-                ended @ Poll::Ready(_) => ended,
-            }
-        })
-        .await;
-        if let Err(error) = served {
+        if let Err(error) = until_closed.await {
             tracing::debug!(error = %error, "a connection ended");
         }
         activity.ordered()
     }
+}
+
+async fn serve_http1<F: Future<Output = Result<Response, Gone>>>(
+    link: &Arc<Link>,
+    activity: &Arc<Activity>,
+    handler: impl Fn(Request) -> F,
+) -> hyper::Result<()> {
+    let service =
+        hyper::service::service_fn(move |request: http::Request<_>| handler(request.map(Incoming::Http1)));
+    let connection = http1::Builder::new()
+        .keep_alive(true)
+        .half_close(false)
+        .max_buf_size(HEAD_BYTES)
+        .header_read_timeout(None)
+        .serve_connection(TokioIo::new(Watched::new(link.clone(), activity.clone(), None)), service);
+    let mut connection = pin!(connection);
+    let (mut is_finishing, mut pause) = (false, Pause::default());
+    poll_fn(|context| {
+        if !is_finishing && activity.ordered() == Order::Finish {
+            is_finishing = true;
+            connection.as_mut().graceful_shutdown();
+        }
+        match connection.as_mut().poll(context) {
+            Poll::Pending => link.poll_closed(context, &mut pause).map(Ok),
+            ended @ Poll::Ready(_) => ended,
+        }
+    })
+    .await
 }
 
 /// Which HTTP a client speaks: agreed by ALPN, or told by its first bytes, which are only looked at. (Read and put back,

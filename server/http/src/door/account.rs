@@ -26,8 +26,11 @@ pub struct Account {
     pub method: Method,
     pub started: Instant,
     pub route: &'static str,
-    /// Once it is answered.
+    /// Once it is answered. For gRPC, the HTTP equivalent of its status.
     pub status: Option<StatusCode>,
+    pub is_grpc: bool,
+    /// Of a gRPC call that failed before its first message.
+    pub grpc_status: Option<u64>,
     pub problem: Option<Code>,
     /// If it is logged.
     path: Option<Box<str>>,
@@ -50,6 +53,8 @@ impl Account {
             started: Instant::now(),
             route: "",
             status: None,
+            is_grpc: false,
+            grpc_status: None,
             problem: None,
             path: is_logged.then(|| request.uri().path().into()),
             trace: trace.map(|trace| (trace, Traced::new(Trace(trace.to_bytes()), recording.is_some()))),

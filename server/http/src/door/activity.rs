@@ -32,6 +32,9 @@ pub struct Sweep {
     period: Duration,
     header_timeout: Span,
     idle_timeout: Span,
+    /// Up to this number of connections, idle HTTP/2 connections stay open: a gRPC client connects to all of its
+    /// endpoints, and reconnects at once. An operator who sets the idle timeout gets it for all connections.
+    keep_idle_up_to: usize,
     /// Milliseconds from the beginning to the last look; never 0.
     now: AtomicU64,
     stopping: AtomicBool,
@@ -41,7 +44,10 @@ pub struct Sweep {
 impl Sweep {
     pub fn new(config: &Config) -> Arc<Self> {
         let shorter = config.header_timeout.as_duration().min(config.idle_timeout.as_duration());
+        let is_default =
+            !config.is_given("idle_timeout") && config.idle_timeout == Config::default().idle_timeout;
         Arc::new(Self {
+            keep_idle_up_to: if is_default { config.max_connections / 4 * 3 } else { 0 },
             began: Instant::now(),
             period: (shorter / 8).clamp(PERIOD.0, PERIOD.1),
             header_timeout: config.header_timeout,
@@ -93,7 +99,12 @@ impl Sweep {
     }
 
     fn look(&self) {
-        self.lock().retain(|activity| {
+        let mut connections = self.lock();
+        let has_room = connections.len() <= self.keep_idle_up_to;
+        connections.retain(|activity| {
+            if has_room && activity.multiplexed.load(Ordering::Relaxed) && activity.ordered() == Order::GoOn {
+                activity.last.store(activity.now(), Ordering::Relaxed);
+            }
             let order = activity.due();
             if order != Order::GoOn {
                 activity.order(order);
@@ -149,7 +160,7 @@ impl Activity {
         }
     }
 
-    fn order(&self, order: Order) {
+    pub fn order(&self, order: Order) {
         self.order.fetch_max(order as u8, Ordering::AcqRel);
         self.waker.wake_by_ref();
     }
@@ -163,11 +174,8 @@ impl Activity {
         }
     }
 
-    /// Bytes came. Between requests they are the head of the next; on HTTP/2 only requests count.
+    /// Bytes came over HTTP/1. Between requests they are the head of the next.
     pub fn came(&self, bytes: &[u8], head_bytes: usize) {
-        if self.multiplexed.load(Ordering::Relaxed) {
-            return;
-        }
         let now = self.now();
         self.last.store(now, Ordering::Relaxed);
         if self.answering() {
@@ -217,6 +225,11 @@ impl Activity {
         self.multiplexed.store(true, Ordering::Relaxed);
     }
 
+    /// Stops the header timeout. The HTTP/2 preface counts as a head: gRPC clients connect long before their first call.
+    pub fn head_received(&self) {
+        self.head_since.store(0, Ordering::Relaxed);
+    }
+
     pub fn answering(&self) -> bool {
         self.open.load(Ordering::Relaxed) > 0
     }
@@ -257,7 +270,7 @@ pub struct Open(Arc<Activity>);
 impl Open {
     pub fn new(activity: Arc<Activity>, version: Version) -> Self {
         activity.open.fetch_add(1, Ordering::Relaxed);
-        activity.head_since.store(0, Ordering::Relaxed);
+        activity.head_received();
         if version == Version::HTTP_2 {
             activity.multiplexed.store(true, Ordering::Relaxed);
         }

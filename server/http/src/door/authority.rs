@@ -20,6 +20,14 @@ const PRIORITY: u8 = 0x20;
 /// Of `:authority` in the static table.
 const INDEX: usize = 1;
 
+/// Valid in an authority, but not in a host name.
+const FILLER: u8 = b'~';
+
+/// Whether an authority was invalid and has been overwritten. Only gRPC requests may have one.
+pub fn is_overwritten(authority: &str) -> bool {
+    !authority.is_empty() && authority.bytes().all(|byte| byte == FILLER)
+}
+
 /// The bytes of one connection pass through it.
 pub struct Mender {
     held: Vec<u8>,
@@ -90,7 +98,7 @@ fn mend(block: &mut [u8], at: usize) -> Option<()> {
         return None;
     }
     block[value.head] &= 0x7f;
-    block[value.bytes].fill(b'x');
+    block[value.bytes].fill(FILLER);
     Some(())
 }
 
@@ -198,7 +206,7 @@ mod tests {
         for _ in 0..200 {
             for text in ["http://127.0.0.1:2379", "#initially=[127.0.0.1:2379;127.0.0.1:22379]", "a:1,b:2"] {
                 for (bytes, flag) in [(text.into(), 0), (coded(text), 0x80)] {
-                    let (old, new) = (string(&bytes, flag), string(&vec![b'x'; bytes.len()], 0));
+                    let (old, new) = (string(&bytes, flag), string(&vec![FILLER; bytes.len()], 0));
                     assert_eq!(through(&connection(&old, &old), dice).0, connection(&new, &old), "{text}");
                 }
             }

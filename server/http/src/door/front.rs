@@ -15,6 +15,7 @@ use http_body::Body as _;
 use crate::ask::body;
 use crate::ask::call::{Call, Peer};
 use crate::door::account::{self, Account, TRACEPARENT};
+use crate::door::authority::is_overwritten;
 use crate::door::edge::Edge;
 use crate::door::event_source::EventSource;
 use crate::door::exit::Entered;
@@ -136,8 +137,17 @@ async fn visited(edge: &Edge, visit: Visit, request: Request, peer: &Peer) -> Re
     // HTTP/2 finds out by its pings whether somebody is still there.
     let is_alone = request.version() < Version::HTTP_2;
     let closes = is_alone && (is_last(&request) || edge.is_leaving());
-    let checked = if visit.is_open_to_browsers { check(edge, &request, peer) } else { Ok(()) };
-    let answer = checked.map(|()| (visit.answer)(edge.app.clone(), peer.visitor.clone(), request));
+    if let Some(account) = &mut account {
+        (account.route, account.is_grpc) = (visit.route, visit.is_grpc);
+    }
+    // No browser speaks gRPC, whose clients often name another host than they reach.
+    let answer = match if visit.is_grpc { Ok(()) } else { check(edge, &request, peer) } {
+        Ok(()) => Ok((visit.answer)(edge.app.clone(), peer.visitor.clone(), request)),
+        Err(refused) if refused.0.code == Code::HostNotAllowed => {
+            Ok(std::future::ready((visit.reject_host)(&request, &refused.0.detail)).boxed())
+        }
+        Err(refused) => Err(refused),
+    };
     let handled = Box::pin(async move { Ok(answer?.await.map(Body::Guest)) });
     let answer = sound(&id, account.as_deref(), handled);
     let mut response =
@@ -158,7 +168,9 @@ async fn visited(edge: &Edge, visit: Visit, request: Request, peer: &Peer) -> Re
         edge.metrics.waits.observe(took.as_secs_f64());
     }
     if let Some(account) = &mut account {
-        (account.route, account.status) = (visit.route, Some(status));
+        account.status = Some(status);
+        account.grpc_status =
+            response.headers().get("grpc-status").and_then(|it| it.to_str().ok()?.parse().ok());
     }
     Ok(response)
 }
@@ -259,10 +271,14 @@ fn check(edge: &Edge, request: &Request, peer: &Peer) -> Answer<()> {
     if let Some(host) = host
         && peer.host.get().is_none_or(|known| **known != *host)
     {
-        if !edge.hosts.allows(host) {
-            return Err(hosts::refusal(host).into());
+        if is_overwritten(host) {
+            return Err(Problem::invalid("header", "host", "not a host with an optional port").into());
         }
-        let _ = peer.host.set(host.into());
+        if edge.hosts.allows(host) {
+            let _ = peer.host.set(host.into());
+        } else if !peer.secure && hosts::is_checked(request) && !edge.is_closed() {
+            return Err(edge.hosts.reject(host).into());
+        }
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS) {
         same_origin(headers, host, peer)?;

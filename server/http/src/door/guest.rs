@@ -28,8 +28,10 @@ pub type Guest = fn(&Request) -> Option<Visit>;
 pub struct Visit {
     /// What it is counted under.
     pub route: &'static str,
-    /// Its `Host` and `Origin` are checked.
-    pub is_open_to_browsers: bool,
+    /// `Host` and `Origin` are checked unless it is a gRPC call.
+    pub is_grpc: bool,
+    /// The 421 response with this message, in the error format of the request's API.
+    pub reject_host: fn(&Request, &str) -> http::Response<GuestBody>,
     /// Its time is counted as that of a wait, which ends when its caller is gone.
     pub waits: bool,
     /// An answer whose status does not say how it has ended has another one among its extensions.

@@ -1,14 +1,26 @@
-//! The names by which requests may ask for this node.
+//! ① The `Host` check against DNS rebinding, in which a web page points its own domain name at this node.
+//!
+//! Such a page cannot pass TLS, because the certificate lacks its name, and it has no credentials. So the check applies
+//! only to plain HTTP while authentication is disabled (ADR 0038).
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
 
 use coracle_api::{Code, Problem};
 use coracle_host::config::hosts::{HostPattern, host_of};
+use http::{Method, header};
+
+/// Rejected names that are logged, each once. Clients choose them, so their number is bounded.
+const LOGGED_NAMES: usize = 100;
 
 /// Names that a `Host` header may carry. Addresses always may: a browser cannot be tricked into sending a request
 /// for a name to an address and still name the address.
-#[derive(Debug, Clone)]
-pub struct Hosts(Vec<HostPattern>);
+#[derive(Debug)]
+pub struct Hosts {
+    allowed: Vec<HostPattern>,
+    logged: Mutex<BTreeSet<String>>,
+}
 
 impl Hosts {
     /// `localhost`, the name of this machine, those of `--allowed-host`, and the `advertised` ones (`host:port`).
@@ -18,24 +30,51 @@ impl Hosts {
         let short = machine.split('.').next().unwrap_or_default().to_owned();
         let own = ["localhost".to_owned(), machine, short].into_iter().chain(advertised);
         let own = own.filter(|name| !name.contains('*')).filter_map(|name| name.parse().ok());
-        Self(own.chain(allowed.iter().cloned()).collect())
+        Self { allowed: own.chain(allowed.iter().cloned()).collect(), logged: Mutex::default() }
     }
 
     /// Whether a request for this authority (`host` or `host:port`) is for us.
     #[must_use]
     pub fn allows(&self, authority: &str) -> bool {
-        host_of(authority).parse::<IpAddr>().is_ok() || self.0.iter().any(|name| name.matches(authority))
+        host_of(authority).parse::<IpAddr>().is_ok()
+            || self.allowed.iter().any(|name| name.matches(authority))
+    }
+
+    /// The error for a request to another host. Logs the name, because many clients do not show the response.
+    pub(super) fn reject(&self, authority: &str) -> Problem {
+        // No name in the DNS is longer.
+        let host = authority.get(..260).unwrap_or(authority);
+        let name = if host.parse::<HostPattern>().is_ok() { host_of(host) } else { "NAME" };
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.len() < LOGGED_NAMES && logged.insert(name.to_ascii_lowercase()) {
+            tracing::warn!(
+                ?host,
+                "rejected a request for an unknown host name; to accept it, add --allowed-host {name}"
+            );
+        }
+        let detail = format!(
+            "unknown host name; to accept it, start the server with --allowed-host {name} host={host:?}"
+        );
+        Problem::new(Code::HostNotAllowed, detail).with("host", host)
     }
 }
 
-/// The answer to a request for another host.
-pub fn refusal(authority: &str) -> Problem {
-    // No name in the DNS is longer.
-    let host = authority.get(..260).unwrap_or(authority);
-    let name = if host.parse::<HostPattern>().is_ok() { host_of(host) } else { "NAME" };
-    let detail =
-        format!("start the server with --allowed-host {name} if it shall answer to this name host={host:?}");
-    Problem::new(Code::HostNotAllowed, detail).with("host", host)
+/// Whether a request must name an allowed host, on a plain port without authentication.
+///
+/// `/v1` always requires it. etcd accepts any name by default, so its APIs and the monitoring endpoints require it only
+/// from browsers. A browser adds `Origin` to every request except a same-origin GET or HEAD. Those have no `Sec-Fetch-*`
+/// over plain HTTP either, but they have `Accept-Language`, which a page can change but not remove.
+pub(super) fn is_checked<B>(request: &http::Request<B>) -> bool {
+    let has = |name| request.headers().contains_key(name);
+    let agent = request.headers().get(header::USER_AGENT);
+    let reads_as_browser = || {
+        has(header::ACCEPT_LANGUAGE)
+            || has(header::REFERER)
+            || agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
+    };
+    request.uri().path().starts_with("/v1/")
+        || has(header::ORIGIN)
+        || (matches!(*request.method(), Method::GET | Method::HEAD) && reads_as_browser())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! ① ⑦ Requests and answers with their bodies, as they pass between the connection and the handlers.
 
+use std::error::Error;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -8,12 +9,47 @@ use bytes::Bytes;
 use coracle_app::unsent::TooSlow;
 use futures::Stream;
 use http_body::{Frame, SizeHint};
-use hyper::body::Incoming;
 
 use crate::door::guest::GuestBody;
+use crate::door::http2::Inbox;
 
 pub type Request = http::Request<Incoming>;
 pub type Response = http::Response<Body>;
+
+/// The body of a request.
+pub enum Incoming {
+    Http1(hyper::body::Incoming),
+    Http2(Inbox),
+}
+
+impl http_body::Body for Incoming {
+    type Data = Bytes;
+    type Error = Box<dyn Error + Send + Sync>;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        match &mut *self {
+            Self::Http1(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
+            Self::Http2(inbox) => inbox.poll_data(context).map_ok(Frame::data).map_err(Into::into),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Http1(body) => body.is_end_stream(),
+            Self::Http2(inbox) => inbox.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Http1(body) => body.size_hint(),
+            Self::Http2(_) => SizeHint::default(),
+        }
+    }
+}
 
 /// What an answer carries. Nearly all are whole: those do without the box and the table of functions of axum's body.
 #[derive(Default)]

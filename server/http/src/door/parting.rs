@@ -18,8 +18,8 @@ use tokio::time::{Instant, timeout};
 use crate::door::event_source::EVENT_STREAM;
 use crate::say::problem::retry_after;
 
-/// A client that is silent for so long has sent everything.
-const SILENCE: Duration = Duration::from_secs(2);
+/// An HTTP/1 client that is silent for so long has sent everything.
+pub const SILENCE: Duration = Duration::from_secs(2);
 /// A connection too many has so long to say what it wants.
 const HEARING: Duration = Duration::from_millis(100);
 
@@ -36,12 +36,13 @@ pub fn words(problem: &Problem) -> String {
     )
 }
 
-/// Send no more, and throw away what still comes, for about so long at most.
-pub async fn linger(tcp: &TcpStream, within: Duration) {
+/// Closes the sending side and discards what arrives, until the client closes, is silent for `silence`, or about `within`
+/// has passed.
+pub async fn linger(tcp: &TcpStream, silence: Duration, within: Duration) {
     let _ = SockRef::from(tcp).shutdown(Shutdown::Write);
     let end = Instant::now() + within;
     while Instant::now() < end
-        && let Ok(Ok(())) = timeout(SILENCE, poll_fn(|context| tcp.poll_read_ready(context))).await
+        && let Ok(Ok(())) = timeout(silence, poll_fn(|context| tcp.poll_read_ready(context))).await
     {
         match tcp.try_read(&mut [0; 16 * 1024]) {
             Ok(1..) => {}

@@ -1,4 +1,4 @@
-//! ① The port for probes and Prometheus: `/livez`, `/readyz` and `/metrics` in plain HTTP, for any `Host`.
+//! ① The port for probes and Prometheus: `/livez`, `/readyz`, `/health` and `/metrics` in plain HTTP, for any `Host`.
 //!
 //! It shares nothing with the port for clients, neither certificates nor bounds, and is open before the node is.
 
@@ -7,9 +7,10 @@ use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use coracle_app::access::Sight;
+use coracle_app::access::{Sight, Visitor};
 use coracle_host::descriptors::PROBES;
 use http::{HeaderValue, Method, StatusCode, header};
+use http_body_util::BodyExt;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
@@ -18,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::ask::query::Query;
 use crate::door::accept::HEAD_BYTES;
 use crate::door::edge::Edge;
-use crate::door::message::{Request, Response};
+use crate::door::message::{Body, Incoming, Request, Response};
 use crate::operations::{self, TEXT, plain};
 use crate::say::problem::Answer;
 
@@ -70,10 +71,10 @@ async fn accept(listener: TcpListener, node: Arc<OnceLock<Edge>>) {
 }
 
 async fn serve(tcp: TcpStream, node: Arc<OnceLock<Edge>>) {
-    let service = hyper::service::service_fn(|request| {
+    let service = hyper::service::service_fn(|request: http::Request<_>| {
         let edge = node.get().cloned();
         async move {
-            let mut response = answer(request, edge).await.unwrap_or_else(|refused| {
+            let mut response = answer(request.map(Incoming::Http1), edge).await.unwrap_or_else(|refused| {
                 plain(StatusCode::BAD_REQUEST, TEXT, format!("{}\n", refused.0.detail))
             });
             response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -89,26 +90,47 @@ async fn serve(tcp: TcpStream, node: Arc<OnceLock<Edge>>) {
 }
 
 async fn answer(request: Request, edge: Option<Edge>) -> Answer {
-    let (head, _) = request.into_parts();
-    let mut query = Query::parse(&head.uri)?;
-    let reads = matches!(head.method, Method::GET | Method::HEAD);
-    match (head.uri.path(), edge) {
-        ("/livez" | "/readyz" | "/metrics", _) if !reads => Ok(only_reads()),
-        ("/livez", Some(edge)) => operations::alive(&edge, &mut query),
-        ("/readyz", Some(edge)) => operations::ready(&edge, &mut query, edge.deadline()).await,
-        ("/metrics", Some(edge)) => {
-            operations::scraped(&edge, &query, &head.headers, &Sight::of_strangers(&edge)).await
-        }
-        ("/livez", None) => operations::report(&mut query, vec![("stopped", None)], &[]),
-        ("/readyz", None) => {
-            operations::report(&mut query, vec![("started", Some(STARTING.to_owned()))], &[])
-        }
-        ("/metrics", None) => Ok(plain(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{STARTING}\n"))),
-        _ => {
-            let text = "this port has /livez, /readyz and /metrics; all else is on that of --listen\n";
-            Ok(plain(StatusCode::NOT_FOUND, TEXT, text.to_owned()))
-        }
+    let (uri, reads) = (request.uri().clone(), matches!(*request.method(), Method::GET | Method::HEAD));
+    let (path, query) = (uri.path(), || Query::parse(&uri));
+    let is_etcd = path == "/health" || path.starts_with("/livez/") || path.starts_with("/readyz/");
+    if !is_etcd && !matches!(path, "/livez" | "/readyz" | "/metrics") {
+        let text =
+            "this port serves /livez, /readyz, /health and /metrics; use the --listen port for the API\n";
+        return Ok(plain(StatusCode::NOT_FOUND, TEXT, text.to_owned()));
     }
+    match (path, edge) {
+        _ if !reads => Ok(only_reads()),
+        ("/livez", Some(edge)) => operations::alive(&edge, &mut query()?),
+        ("/readyz", Some(edge)) => operations::ready(&edge, &mut query()?, edge.deadline()).await,
+        ("/metrics", Some(edge)) => {
+            operations::scraped(&edge, request.headers(), &Sight::of_strangers(&edge)).await
+        }
+        (_, Some(edge)) => Ok(etcd_check(&edge, request).await),
+        ("/livez", None) => operations::report(&mut query()?, vec![("stopped", None)], &[]),
+        ("/readyz", None) => {
+            operations::report(&mut query()?, vec![("started", Some(STARTING.to_owned()))], &[])
+        }
+        ("/health", None) => {
+            // With this parameter it is a liveness probe, which must not restart a node that is loading its data.
+            let is_healthy = query()?.peek("serializable").is_some_and(|value| value == "true");
+            let (status, reason) =
+                if is_healthy { (StatusCode::OK, "") } else { (StatusCode::SERVICE_UNAVAILABLE, STARTING) };
+            let body = serde_json::json!({"health": is_healthy.to_string(), "reason": reason});
+            Ok(plain(status, "application/json", body.to_string()))
+        }
+        (_, None) if path.starts_with("/livez/") => Ok(plain(StatusCode::OK, TEXT, "ok\n".to_owned())),
+        (_, None) => Ok(plain(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{STARTING}\n"))),
+    }
+}
+
+/// etcd's health endpoints, as the client port serves them to an anonymous client.
+async fn etcd_check(edge: &Edge, request: Request) -> Response {
+    let Some(visit) = (edge.guest)(&request) else {
+        return plain(StatusCode::NOT_FOUND, TEXT, "no such check\n".to_owned());
+    };
+    let visitor = Arc::new(Visitor::new(None, &[], None, false));
+    let (head, body) = (visit.answer)(edge.app.clone(), visitor, request).await.into_parts();
+    Response::from_parts(head, body.collect().await.map_or(Body::Empty, |body| body.to_bytes().into()))
 }
 
 fn only_reads() -> Response {

@@ -1,4 +1,4 @@
-//! ⑦ A request as spans: one by the conventions of OpenTelemetry for servers of HTTP, and below it where its time went.
+//! ⑦ A request as spans: one by the conventions of OpenTelemetry for HTTP or gRPC servers, and below it where its time went.
 //!
 //! Nothing that a caller chose is in them but its trace context: no path, no name, no value.
 
@@ -18,7 +18,7 @@ use crate::door::edge::Edge;
 use crate::door::message::Request;
 
 /// What machines ask all day. It begins no trace.
-const PROBES: [&str; 3] = ["/livez", "/readyz", "/metrics"];
+const PROBES: [&str; 4] = ["livez", "readyz", "health", "metrics"];
 const METHODS: [&str; 9] = ["GET", "PUT", "POST", "DELETE", "HEAD", "OPTIONS", "PATCH", "CONNECT", "TRACE"];
 
 /// The span of a request that is not answered yet.
@@ -72,16 +72,27 @@ impl Recording {
             |at: Instant| u64::try_from((began + (at - account.started)).as_nanos()).unwrap_or(u64::MAX);
         let method = METHODS.into_iter().find(|known| *known == account.method.as_str());
         let route = Some(account.route).filter(|route| route.starts_with('/'));
-        let name = [method.unwrap_or("HTTP")].into_iter().chain(route).collect::<Vec<_>>().join(" ");
+        let rpc = route.filter(|_| account.is_grpc).and_then(|route| route[1..].split_once('/'));
+        let name = match rpc {
+            Some((service, method)) => format!("{service}/{method}"),
+            None => [method.unwrap_or("HTTP")].into_iter().chain(route).collect::<Vec<_>>().join(" "),
+        };
         let (id, status) = (account.id.to_string(), account.status);
         let failure = status.as_ref().filter(|status| status.is_server_error());
+        let grpc_status = status.filter(|_| account.is_grpc).map(|_| account.grpc_status.unwrap_or(0));
+        let sent = status.map(|status| if account.is_grpc { 200 } else { status.as_u16() });
+        let error = failure.map(|status| grpc_status.unwrap_or(status.as_u16().into()).to_string());
         let attributes = [
+            ("rpc.system", account.is_grpc.then_some(Value::Text("grpc"))),
+            ("rpc.service", rpc.map(|(service, _)| Value::Text(service))),
+            ("rpc.method", rpc.map(|(_, method)| Value::Text(method))),
+            ("rpc.grpc.status_code", grpc_status.map(Value::Count)),
             ("http.request.method", Some(Value::Text(method.unwrap_or("_OTHER")))),
             ("http.route", route.map(Value::Text)),
-            ("http.response.status_code", status.map(|status| Value::Count(status.as_u16().into()))),
+            ("http.response.status_code", sent.map(|status| Value::Count(status.into()))),
             ("url.scheme", Some(Value::Text(self.scheme))),
             ("network.protocol.version", Some(Value::Text(self.version))),
-            ("error.type", failure.map(|status| Value::Text(status.as_str()))),
+            ("error.type", error.as_deref().map(Value::Text)),
             ("coracle.request.id", Some(Value::Text(&id))),
             ("coracle.problem", account.problem.map(|code| Value::Text(code.as_str()))),
             ("coracle.caller_left", status.is_none().then_some(Value::Flag(true))),
@@ -120,7 +131,7 @@ impl Recording {
 }
 
 fn is_drawn(edge: &Edge, request: &Request) -> bool {
-    !PROBES.contains(&request.uri().path())
+    !request.uri().path().split('/').nth(1).is_some_and(|first| PROBES.contains(&first))
         && rand::random_range(0..1000) < edge.config.otlp_sample.thousandths()
 }
 

@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::door::accept::HEAD_BYTES;
 use crate::door::activity::Activity;
 use crate::door::authority::Mender;
-use crate::door::cork::Cork;
+use crate::door::http2::Turn;
 use crate::door::link::Link;
 use crate::door::{parting, unreadable};
 
@@ -21,7 +21,7 @@ pub struct Watched {
     instead: Option<(Vec<u8>, usize)>,
     /// These two only with HTTP/2.
     mender: Option<Box<Mender>>,
-    cork: Option<Arc<Cork>>,
+    turn: Option<Arc<Turn>>,
 }
 
 /// The status where hyper refuses a head with an empty body; `None` for everything else it writes.
@@ -37,22 +37,28 @@ fn refusal(written: &[u8]) -> Option<u16> {
 }
 
 impl Watched {
-    pub fn new(link: Arc<Link>, activity: Arc<Activity>, cork: Option<Arc<Cork>>) -> Self {
-        Self { link, activity, instead: None, mender: cork.is_some().then(|| Box::new(Mender::new())), cork }
+    pub fn new(link: Arc<Link>, activity: Arc<Activity>, turn: Option<Arc<Turn>>) -> Self {
+        Self { link, activity, instead: None, mender: turn.is_some().then(|| Box::new(Mender::new())), turn }
     }
 
     fn read(&self, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
+        if self.turn.as_ref().is_some_and(|turn| !turn.may_read()) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let before = buf.filled().len();
         let poll = Pin::new(&mut *self.link.stream()).poll_read(context, buf);
-        if poll.is_ready() {
-            self.activity.came(&buf.filled()[before..], HEAD_BYTES);
+        match &self.turn {
+            Some(turn) => turn.count_read(buf.filled().len() - before),
+            None if poll.is_ready() => self.activity.came(&buf.filled()[before..], HEAD_BYTES),
+            None => {}
         }
         poll
     }
 
     fn poll_uncork(&self, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        let Some(cork) = &self.cork else { return Poll::Ready(Ok(())) };
-        cork.poll_send(context, &self.link, &self.activity)
+        let Some(turn) = &self.turn else { return Poll::Ready(Ok(())) };
+        turn.cork.poll_send(context, &self.link, &self.activity)
     }
 
     /// Write the substitute for `written`, if there is one; `None` to write it as it is.
@@ -113,7 +119,7 @@ impl AsyncWrite for Watched {
         context: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<std::io::Result<usize>> {
-        if self.cork.is_some() {
+        if self.turn.is_some() {
             return self.poll_write_vectored(context, &[std::io::IoSlice::new(buf)]);
         }
         if let Some(poll) = self.substitute(context, buf) {
@@ -129,8 +135,8 @@ impl AsyncWrite for Watched {
         context: &mut Context<'_>,
         bufs: &[std::io::IoSlice<'_>],
     ) -> Poll<std::io::Result<usize>> {
-        if let Some(cork) = &self.cork {
-            if let Some(count) = cork.hold(bufs) {
+        if let Some(turn) = &self.turn {
+            if let Some(count) = turn.cork.hold(bufs) {
                 return Poll::Ready(Ok(count));
             }
             ready!(self.poll_uncork(context))?;
@@ -149,7 +155,7 @@ impl AsyncWrite for Watched {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        if self.cork.as_ref().is_some_and(|cork| !cork.is_empty()) {
+        if self.turn.as_ref().is_some_and(|turn| !turn.cork.is_empty()) {
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut *self.link.stream()).poll_flush(context)

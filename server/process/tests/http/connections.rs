@@ -1,8 +1,4 @@
-//! Connections of ordinary clients: refusals arrive and name their cause, idle ones end, a stop can be seen.
-
-use std::time::Duration;
-
-use tokio::time::timeout;
+//! Connections of ordinary clients: refusals arrive and name their cause, a stop can be seen.
 
 use crate::client::{Client, Frames, PATIENCE, request};
 use crate::server::start;
@@ -36,64 +32,6 @@ async fn what_is_wrong_with_a_head_is_named() {
         assert!(answer.text().contains(words), "{}", answer.text());
         assert_eq!(answer.header("cache-control"), Some("no-store"));
     }
-}
-
-// HTTP/2 by hand, because libraries choose for themselves when to send: RFC 9113.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-const HEADERS: u8 = 1;
-const RESET: u8 = 3;
-const PING: u8 = 6;
-const GOAWAY: u8 = 7;
-
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    [&[0, 0, payload.len().try_into().unwrap(), kind, flags][..], &stream.to_be_bytes(), payload].concat()
-}
-
-/// `GET http://localhost/`
-fn get(stream: u32) -> Vec<u8> {
-    frame(HEADERS, 5, stream, b"\x82\x86\x84\x01\x09localhost")
-}
-
-/// The first of these kinds of frame that comes.
-async fn first_of(client: &mut Client, kinds: [u8; 2]) -> u8 {
-    loop {
-        if let [_, high, low, kind, ..] = client.buffer[..]
-            && let Some(rest) = client.buffer.get(9 + usize::from(u16::from_be_bytes([high, low]))..)
-        {
-            client.buffer = rest.to_vec();
-            if kinds.contains(&kind) {
-                return kind;
-            }
-        } else {
-            assert!(client.fill().await > 0, "cut without a word");
-        }
-    }
-}
-
-#[tokio::test]
-async fn pings_keep_no_idle_connection_open() {
-    let running = start(|config| config.idle_timeout = "300ms".parse().unwrap()).await;
-    let mut client = Client::connect(running.address).await;
-    client.send(&[PREFACE, &get(1)].concat()).await;
-    let sent_away = async {
-        loop {
-            client.send(&frame(PING, 0, 0, &[0; 8])).await;
-            if first_of(&mut client, [PING, GOAWAY]).await == GOAWAY {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(PATIENCE, sent_away).await.unwrap();
-}
-
-#[tokio::test]
-async fn requests_that_are_cancelled_in_one_go_leave_their_connection_alone() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
-    let cancelled = (1..600).step_by(2).flat_map(|id| [get(id), frame(RESET, 0, id, &[0, 0, 0, 8])].concat());
-    client.send(&[PREFACE.to_vec(), cancelled.collect(), get(601)].concat()).await;
-    assert_eq!(first_of(&mut client, [HEADERS, GOAWAY]).await, HEADERS);
 }
 
 #[tokio::test]

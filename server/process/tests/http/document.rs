@@ -270,8 +270,8 @@ async fn wrong_parameters(
         let told = asked_alone(address, method, &unknown).await;
         let problem: Value = serde_json::from_str(&told).unwrap_or_default();
         let is_told = problem["code"] == "unknown_parameter";
-        // The rest of a HEAD is not to be seen. `/version` is etcd's too, whose clients send it any query.
-        if method != "HEAD" && path != "/version" && with.is_empty() && !is_told {
+        // The rest of a HEAD is not to be seen. etcd has `/version` and `/metrics` too, and ignores their query.
+        if method != "HEAD" && !matches!(path, "/version" | "/metrics") && with.is_empty() && !is_told {
             wrong.push(format!("{method} {}: {told}", unknown.target));
         }
         known.extend(

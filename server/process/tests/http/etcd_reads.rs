@@ -104,3 +104,13 @@ async fn a_read_that_compaction_always_overtakes_ends() {
     let (read, _) = disturbed(&app, true, kv::transact(&app, caller(soon), counts(1), true)).await;
     assert_eq!(read.unwrap_err().code, Code::CommitTimeout);
 }
+
+#[tokio::test]
+async fn more_writes_at_once_than_the_leader_accepts_are_retried() {
+    let (_running, app) = filled().await;
+    let puts = (KEYS..KEYS + 5_000).map(|name| put(&app, std::iter::once(name), b"new"));
+    let mut revisions = tokio::task::unconstrained(futures::future::join_all(puts)).await;
+    revisions.sort_unstable();
+    revisions.dedup();
+    assert_eq!(revisions.len(), 5_000);
+}

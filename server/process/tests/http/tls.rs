@@ -258,7 +258,11 @@ async fn wrong_files_are_named() {
     }
 }
 
-async fn over_h2(io: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static) {
+/// `alias_status` is the status of a request for a host name that the node does not know.
+async fn over_h2(
+    io: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
+    alias_status: u16,
+) {
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(io)).await.unwrap();
     let connection = tokio::spawn(connection);
@@ -276,7 +280,7 @@ async fn over_h2(io: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 
     let answer = sender.send_request(request).await.unwrap();
     assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), "multiplexed");
     let request = http::Request::get("http://evil.example/v1/kv/h2/7").body(Full::default()).unwrap();
-    assert_eq!(sender.send_request(request).await.unwrap().status(), 421);
+    assert_eq!(sender.send_request(request).await.unwrap().status(), alias_status);
     drop(sender);
     let _ = connection.await;
 }
@@ -284,10 +288,10 @@ async fn over_h2(io: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 
 #[tokio::test]
 async fn http2_on_both_ports() {
     let running = start(|_| {}).await;
-    over_h2(TcpStream::connect(running.address).await.unwrap()).await;
+    over_h2(TcpStream::connect(running.address).await.unwrap(), 421).await;
     let (authority, directory) = (Authority::new(), tempfile::tempdir().unwrap());
     let running = secure(&authority, directory.path(), ClientAuth::None).await;
     let stream = connect(running.address, &authority.connector(None, &[b"h2"])).await.unwrap();
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
-    over_h2(stream).await;
+    over_h2(stream, 200).await;
 }

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -77,6 +78,16 @@ func (n *Node) Kill() {
 		n.process = nil
 	}
 }
+
+// Stop is a graceful stop.
+func (n *Node) Stop() {
+	n.Signal(syscall.SIGTERM)
+	_ = n.process.Wait()
+	n.process = nil
+}
+
+// Signal sends a signal to the running process.
+func (n *Node) Signal(signal os.Signal) { Must(n.t, n.process.Process.Signal(signal)) }
 
 // Runs says whether it was started and not killed.
 func (n *Node) Runs() bool { return n.process != nil }

@@ -67,6 +67,27 @@ fn an_idle_connection_lives_longer_than_a_slow_head_and_a_stream_for_ever() {
 }
 
 #[test]
+fn idle_http2_connections_stay_open_while_there_is_room() {
+    let mut config = Config::default();
+    config.max_connections = 4;
+    let sweep = Sweep::new(&config);
+    let connect = || {
+        let activity = sweep.watch(Waker::noop().clone());
+        activity.multiplex();
+        activity.head_received();
+        activity
+    };
+    let first = [connect(), connect(), connect()];
+    later(&sweep, timeouts().1 * 10);
+    sweep.look();
+    assert_eq!(first[0].ordered(), Order::GoOn);
+    let _fourth = connect();
+    later(&sweep, timeouts().1);
+    sweep.look();
+    assert_eq!(first[0].ordered(), Order::Finish);
+}
+
+#[test]
 fn ended_connections_are_forgotten_and_new_ones_hear_of_the_end() {
     let sweep = sweep();
     let (first, second) = (sweep.watch(Waker::noop().clone()), sweep.watch(Waker::noop().clone()));

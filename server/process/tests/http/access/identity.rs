@@ -195,3 +195,11 @@ async fn the_same_password_set_again_ends_nothing() {
     set("two").await;
     ann.gets("unauthenticated", "GET /v1/auth/me", "").await;
 }
+
+#[tokio::test]
+async fn with_authentication_any_host_name_is_accepted() {
+    let (running, admin) = closed().await;
+    let page = [("Host", "alias.example"), ("Origin", "http://alias.example")];
+    assert_eq!(admin.call_with("PUT /v1/kv/a", &page, "x").await.status, 201);
+    assert_eq!(Who::nobody(&running).call_with("PUT /v1/kv/a", &page, "x").await.status, 401);
+}
