@@ -27,6 +27,30 @@ tests:
           - exp_labels: {severity: critical, job: coracle}
             exp_annotations: {summary: "Members of coracle have different states at one revision"}
 
+  - name: "CoracleSplitBrain: two cluster ids, incarnations or leaders, but not a joining node or a leader change"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_cluster_info{job="ids", instance="a", cluster_id="1"}', values: 1x10}
+      - {series: 'coracle_cluster_info{job="ids", instance="b", cluster_id="2"}', values: _x5 1x5}
+      - {series: 'coracle_cluster_info{job="wiped", instance="a", cluster_id="3", incarnation="1"}', values: 1x10}
+      - {series: 'coracle_cluster_info{job="wiped", instance="b", cluster_id="3", incarnation="2"}', values: _x5 1x5}
+      - {series: 'coracle_cluster_info{job="joining", instance="a", cluster_id="4", incarnation="3"}', values: 1x10}
+      - {series: 'coracle_cluster_info{job="joining", instance="b", cluster_id="4"}', values: 1x10}
+      - {series: 'coracle_is_leader{job="leaders", instance="a"}', values: 1x10}
+      - {series: 'coracle_is_leader{job="leaders", instance="b"}', values: 0 0 1 0 0 1x5}
+    alert_rule_test:
+      - {alertname: CoracleSplitBrain, eval_time: 2m, exp_alerts: []}
+      - {alertname: CoracleSplitBrain, eval_time: 5m, exp_alerts: []}
+      - alertname: CoracleSplitBrain
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ids}
+            exp_annotations: {summary: "The nodes of ids form more than one cluster: a lock can have two holders"}
+          - exp_labels: {severity: critical, job: wiped}
+            exp_annotations: {summary: "The nodes of wiped form more than one cluster: a lock can have two holders"}
+          - exp_labels: {severity: critical, job: leaders}
+            exp_annotations: {summary: "The nodes of leaders form more than one cluster: a lock can have two holders"}
+
   - name: "CoracleNoNodeAnswers: only when the last one is gone"
     interval: 1m
     input_series:

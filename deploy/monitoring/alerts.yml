@@ -15,6 +15,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Members of {{ $labels.job }} have different states at one revision"
+      - alert: CoracleSplitBrain
+        expr: >-
+          count by (job) (count by (job, cluster_id) (coracle_cluster_info)) > 1
+          or count by (job) (count by (job, incarnation) (coracle_cluster_info{incarnation!=""})) > 1
+          or sum by (job) (coracle_is_leader) > 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The nodes of {{ $labels.job }} form more than one cluster: a lock can have two holders"
       - alert: CoracleNoNodeAnswers
         expr: max by (job) (up{job=~".*coracle.*"}) == 0
         for: 1m

@@ -1,6 +1,7 @@
 //! Backups: what is in them, from which node, and that nothing but a whole one ever looks like one.
 
 mod broken;
+mod incarnations;
 mod readers;
 mod rotation;
 mod stale;

@@ -88,7 +88,7 @@ async fn the_first_founder_is_ready_alone_and_a_restarted_member_only_with_a_maj
     // The cause was cut off after 200 characters, or the command gave up just before the node told it.
     until("the whole cause", PATIENCE, || async {
         let (_, said) = asked_if_ready(&cluster.nodes[0].url(), &[]);
-        let is_whole = said.contains(&cluster.nodes[2].peer_address()) && said.contains("or mend that");
+        let is_whole = said.contains(&cluster.nodes[2].peer_address()) && said.contains("`coracle recover`");
         anyhow::ensure!(said.contains("not_ready: read failed: no leader") && is_whole, "{said}");
         Ok(())
     })

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use coracle_client::api::{Cluster as Status, Member};
+use coracle_client::Coracle;
+use coracle_client::api::{Cluster as Status, ClusterIdentity, Member};
 use serde::Serialize;
 
 use crate::connection::Connection;
@@ -24,21 +25,27 @@ struct Health {
 }
 
 /// Every URL we know, from the command line and from the members, is asked; a member none of them leads to
-/// is not healthy as far as we can tell.
+/// is not healthy as far as we can tell. A URL that leads to another cluster is a failure of its own.
 pub async fn run(connection: &Connection) -> Result<(), Failure> {
     if connection.curl {
         return script::show(connection, script::HEALTH, &[], &[]);
     }
-    let members = connection.client()?.cluster().members().await?;
+    let client = connection.client()?;
+    let members = client.cluster().members().await?;
+    let own = match client.cluster_identity() {
+        Some(identity) => Some(identity),
+        None => identity(&client, client.cluster().status().await.ok().as_ref()),
+    };
     let told = members.iter().map(|member| member.client_url.trim_end_matches('/'));
     let given = connection.url.split(',').map(|url| url.trim().trim_end_matches('/'));
     let urls: BTreeSet<&str> = told.chain(given).filter(|url| !url.is_empty()).collect();
-    let asked = futures::future::join_all(urls.into_iter().map(|url| ask(connection, url))).await;
+    let asked = futures::future::join_all(urls.into_iter().map(|url| ask(connection, url, own))).await;
 
     let mut healths = Vec::new();
     for member in &members {
+        let mut of_this_cluster = asked.iter().filter(|a| a.other_cluster.is_none());
         let by_id =
-            asked.iter().find(|a| a.status.as_ref().is_ok_and(|status| status.member_id == member.id));
+            of_this_cluster.find(|a| a.status.as_ref().is_ok_and(|status| status.member_id == member.id));
         let by_url = || asked.iter().find(|a| a.url == member.client_url.trim_end_matches('/'));
         healths.push(match by_id.or_else(by_url) {
             Some(asked) => asked.health(member),
@@ -52,6 +59,19 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
                 leader: None,
             },
         });
+    }
+    for asked in &asked {
+        let Some(other) = asked.other_cluster else { continue };
+        let own = own.map(|own| own.to_string()).unwrap_or_default();
+        say!(
+            "coracle: the URLs lead to different clusters: {} belongs to \"{other}\", but {} to \"{own}\". Stop the one that was replaced, or correct the URLs",
+            asked.url,
+            client.endpoint()
+        );
+        if healths.iter().all(|health| health.url != asked.url) {
+            let name = asked.status.as_ref().map(|status| status.name.clone()).unwrap_or_default();
+            healths.push(asked.row(name, None));
+        }
     }
     connection.output().list(
         &healths,
@@ -78,6 +98,8 @@ struct Asked {
     status: Result<Status, String>,
     /// What keeps it from serving.
     unready: Option<String>,
+    /// Set if the node is not of the cluster that listed the members.
+    other_cluster: Option<ClusterIdentity>,
 }
 
 impl Asked {
@@ -86,9 +108,15 @@ impl Asked {
         // What one node answers says nothing about another.
         let stranger = status.ok().filter(|status| status.member_id != member.id);
         let stranger = stranger.map(|status| format!("{} answers there", status.name));
-        let problem = stranger.or_else(|| self.unready.clone());
+        self.row(member.name.clone(), stranger)
+    }
+
+    fn row(&self, name: String, problem: Option<String>) -> Health {
+        let status = self.status.as_ref();
+        let other_cluster = self.other_cluster.map(|other| format!("belongs to another cluster: {other}"));
+        let problem = other_cluster.or(problem).or_else(|| self.unready.clone());
         Health {
-            name: member.name.clone(),
+            name,
             url: self.url.clone(),
             ready: problem.is_none(),
             problem,
@@ -99,7 +127,14 @@ impl Asked {
     }
 }
 
-async fn ask(connection: &Connection, url: &str) -> Asked {
+/// Servers up to version 0.1.1 identify their cluster only in their status.
+fn identity(client: &Coracle, status: Option<&Status>) -> Option<ClusterIdentity> {
+    client.cluster_identity().or_else(|| {
+        Some(ClusterIdentity::new(u128::from_str_radix(&status?.cluster_id, 16).ok()?, status?.epoch, None))
+    })
+}
+
+async fn ask(connection: &Connection, url: &str, own: Option<ClusterIdentity>) -> Asked {
     let start = Instant::now();
     let client = match connection.client_of(url, Duration::from_secs(3)) {
         Ok(client) => client,
@@ -110,11 +145,14 @@ async fn ask(connection: &Connection, url: &str) -> Asked {
                 milliseconds: 0,
                 status: Err(problem.clone()),
                 unready: Some(problem),
+                other_cluster: None,
             };
         }
     };
     let unready = client.ready().await.err().map(|error| error.to_string());
     let milliseconds = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
     let status = client.cluster().status().await.map_err(|error| error.to_string());
-    Asked { url: url.to_owned(), milliseconds, status, unready }
+    let other_cluster = identity(&client, status.as_ref().ok());
+    let other_cluster = other_cluster.filter(|it| own.is_some_and(|own| own.conflicts_with(it)));
+    Asked { url: url.to_owned(), milliseconds, status, unready, other_cluster }
 }

@@ -21,6 +21,9 @@ pub const HELP: &str = "Example:
 It takes the dead member out, says what to type on the new machine, and shows how the new member joins, catches up and
 votes. Stop it whenever you like: what has begun goes on by itself, and the same command shows it again.";
 
+pub const WITHOUT_LEADER: &str = "members can be changed only while a majority of the voters is running. Start the missing \
+    ones. If a majority is lost for good, `coracle recover` creates a new cluster from a survivor's data directory";
+
 const LOOK: Duration = Duration::from_secs(1);
 /// A member that was killed this moment is still taken for a living one.
 const DOUBT: Duration = Duration::from_secs(5);

@@ -113,6 +113,10 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
             supervisor::signals::start(command.may_run_another())?;
             let runtime =
                 tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+            let changes_members = matches!(
+                command,
+                Command::Cluster(cluster::Cluster::Replace { .. } | cluster::Cluster::Remove { .. })
+            );
             let result = runtime.block_on(async {
                 match command {
                     Command::Dev(dev) => dev::run(dev).await,
@@ -162,7 +166,13 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                 && !connection.stale
             {
                 say!("coracle: {error}");
-                say!("coracle: to look without a leader add --stale: it shows what the answering node has");
+                if changes_members {
+                    say!("coracle: {}", cluster_replace::WITHOUT_LEADER);
+                } else {
+                    say!(
+                        "coracle: to look without a leader add --stale: it shows what the answering node has"
+                    );
+                }
                 return Err(Failure::Exit(exit::UNAVAILABLE));
             }
             if let Err(Failure::Client(error)) = &result

@@ -1,6 +1,6 @@
 //! `snapshot`: backups of the whole state, and what is in one.
 
-use std::io::{BufReader, IsTerminal};
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -25,7 +25,7 @@ pub enum Snapshot {
   coracle snapshot verify today.snap
   rclone cat remote:backups/today.snap | coracle snapshot verify -
 
-It builds the state as a node would, and takes as much memory. The exit code is 1 if the file is no good backup.")]
+It checks every checksum and the state hash, and needs little memory. The exit code is 1 if the file is no good backup.")]
     Verify {
         /// The file, or - for standard input
         #[arg(value_parser = PathBufValueParser::new().try_map(config::path))]
@@ -50,8 +50,7 @@ fn verify(connection: &Connection, file: &Path) -> Result<(), Failure> {
         }
         backup::verify(std::io::stdin().lock(), file)
     } else {
-        let unreadable = |error| Failure::Other(format!("cannot read: {error} path={}", file.display()));
-        backup::verify(BufReader::new(std::fs::File::open(file).map_err(unreadable)?), file)
+        backup::open(file).and_then(|bytes| backup::verify(bytes, file))
     };
     let contents = found.map_err(|error| match error {
         backup::Error::Flaw(flaw) => Failure::Other(format!("{flaw} file={}", file.display())),
@@ -73,6 +72,7 @@ pub fn describe(file: &Path, contents: &Contents) -> (Value, Vec<(&'static str, 
         history_count: head.settings.history_count,
         history_bytes: head.settings.history_bytes,
     };
+    let incarnation = head.incarnation.map(|(id, _)| id.to_string());
     let mut fields = vec![
         ("file", file.clone()),
         ("size", size(*bytes)),
@@ -80,6 +80,7 @@ pub fn describe(file: &Path, contents: &Contents) -> (Value, Vec<(&'static str, 
         ("revision", head.revision.to_string()),
         ("compact revision", head.compacted.to_string()),
         ("epoch", head.epoch.to_string()),
+        ("incarnation", incarnation.clone().unwrap_or_else(|| "none".to_owned())),
         ("last written", written.clone()),
         ("feature level", level.0.to_string()),
         ("state hash", hash.clone()),
@@ -95,7 +96,7 @@ pub fn describe(file: &Path, contents: &Contents) -> (Value, Vec<(&'static str, 
     let item = json!({
         "file": file, "bytes": bytes, "cluster_id": cluster, "revision": head.revision.0,
         "compact_revision": head.compacted.0, "epoch": head.epoch, "written_at": written, "feature_level": level.0,
-        "state_hash": hash, "settings": settings, "families": counts,
+        "incarnation": incarnation, "state_hash": hash, "settings": settings, "families": counts,
     });
     (item, fields)
 }

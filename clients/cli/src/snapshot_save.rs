@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use coracle_client::api::Span;
 use coracle_client::{Coracle, Error, quote};
-use coracle_server::backup::{self, Contents, Draft, Flaw, Shelf, Taken};
+use coracle_server::backup::{self, Contents, Draft, Flaw, Saved, Shelf, Taken};
 use coracle_server::config;
 use futures::TryStreamExt;
 use tokio::time::Instant;
@@ -43,7 +43,7 @@ pub struct Save {
     /// A file; a directory, where it is named by cluster, time and revision; or - for standard output
     #[arg(value_name = "FILE|DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
     to: PathBuf,
-    /// Into a directory: after a good new one, delete all but the newest N of this cluster [default: delete none]
+    /// Into a directory: after a good new one, delete all but the newest N of this incarnation of the cluster [default: delete none]
     #[arg(long, value_name = "N", value_parser = keep)]
     keep: Option<NonZero<usize>>,
     /// Into a directory: go on until interrupted, with one this often
@@ -207,7 +207,10 @@ impl Saver<'_> {
             Target::Shelf(dir) => {
                 let draft = dir.draft().await?;
                 let contents = download(client, Some(&draft)).await?;
-                let (path, deleted) = dir.put(draft, &contents).await?;
+                let Saved { path, deleted, foreign } = dir.put(draft, &contents).await?;
+                if let Some(foreign) = foreign {
+                    say!("coracle: warning: {foreign}");
+                }
                 (path, contents, deleted)
             }
         };

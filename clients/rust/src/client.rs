@@ -113,6 +113,12 @@ impl Coracle {
         self.transport.routes.endpoint(self.transport.routes.in_use())
     }
 
+    /// The cluster that this client uses. `None` before the first response, and with servers up to version 0.1.1.
+    #[must_use]
+    pub fn cluster_identity(&self) -> Option<coracle_api::ClusterIdentity> {
+        self.transport.affinity.chosen()
+    }
+
     /// Keys and values.
     #[must_use]
     pub fn kv(&self) -> Kv {
@@ -395,7 +401,8 @@ impl Builder {
         self
     }
 
-    /// Be told the reason, once, if no node has ever been reached and a call goes on trying.
+    /// Be told the reason, once, if no node has ever been reached and a call goes on trying. Also called when an
+    /// endpoint is skipped because it belongs to another cluster.
     #[must_use]
     pub fn on_waiting(mut self, tell: fn(&str)) -> Self {
         self.on_waiting = Some(tell);
@@ -436,6 +443,7 @@ impl Builder {
         let https = endpoints.iter().any(|url| url.starts_with("https:"));
         let tls = crate::tls::config(&self.tls, https).map_err(|error| Error::Tls(error.0))?;
         let transport = Transport {
+            affinity: Arc::new(crate::transport::Affinity::new(endpoints.len())),
             routes: Routes::new(endpoints, tls, self.attempt_timeout.min(Duration::from_secs(3))),
             attempt_timeout: self.attempt_timeout,
             credentials: self.source.map(Credentials::new).transpose()?.map(Arc::new),

@@ -1,5 +1,6 @@
 //! The path of a call to some node and back: endpoints, attempts, retries, deadline.
 
+mod affinity;
 mod contact;
 mod credentials;
 mod failure;
@@ -17,6 +18,7 @@ use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use serde::de::DeserializeOwned;
 
+pub(crate) use self::affinity::Affinity;
 pub(crate) use self::contact::{Contact, Misses};
 pub(crate) use self::credentials::{Credentials, Source};
 pub(crate) use self::failure::Failure;
@@ -44,6 +46,7 @@ pub(crate) struct Transport {
     /// Up to when the cluster has forgotten keys, if that is later than our clock says: some clock was ahead.
     pub(crate) forgotten: AtomicU64,
     pub(crate) contact: Contact,
+    pub(crate) affinity: Arc<Affinity>,
 }
 
 /// A successful answer.
@@ -90,6 +93,7 @@ impl Transport {
             credentials: self.credentials.clone(),
             forgotten: self.forgotten.load(Ordering::Relaxed).into(),
             contact: Contact::default(),
+            affinity: self.affinity.clone(),
             ..*self
         }
     }
@@ -141,7 +145,7 @@ impl Transport {
                 let cut_short = matches!(failure, Failure::Broken { .. } | Failure::Absent { .. })
                     && patience < self.attempt_timeout;
                 let told = before.filter(|before| cut_short && matches!(before, Failure::Problem { .. }));
-                return Err(told.unwrap_or(failure).into_error(effect));
+                return Err(self.affinity.explain(told.unwrap_or(failure)).into_error(effect));
             }
             before = Some(failure);
             tokio::time::sleep(pause).await;
@@ -178,7 +182,7 @@ impl Transport {
         Ok(received.map(|(status, headers, body)| Answer { status, headers, body, sent }))
     }
 
-    async fn head(
+    async fn exchange(
         &self,
         route: Route,
         request: reqwest::RequestBuilder,

@@ -135,6 +135,12 @@ impl Meta {
             return Err(Error::Foreign(match bytes[..] {
                 [] => "it is empty",
                 [0x1f, 0x8b, ..] => "it is packed by gzip; unpack it",
+                _ if bytes.starts_with(b"CORASNAP") => {
+                    "it is a backup of Coracle; `coracle snapshot restore FILE` creates a cluster from it"
+                }
+                _ if bytes.starts_with(b"redb") => {
+                    "it is the checkpoint in a data directory of Coracle; `coracle recover --from DIR` reads those"
+                }
                 _ if meta.starts_with(&MAGIC.to_be_bytes()) => "it is of a big-endian machine",
                 _ => "it does not begin as files of bbolt do",
             }));

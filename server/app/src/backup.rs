@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coracle_api::Code;
 pub use coracle_raft::backup::{Backup, BackupError};
-use coracle_store::{Principal, Selection};
+use coracle_store::{Principal, Selection, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -59,6 +59,16 @@ pub async fn open(app: &App, caller: &Caller, freshness: Freshness) -> Result<Ba
 pub async fn own(app: &App) -> Result<Backup, Fault> {
     let caller = Caller::new(Principal("node".into()), Instant::now(), app.deadline());
     make(app, &caller, Freshness::default(), None).await
+}
+
+/// Waits until this node has applied every acknowledged write. Returns false if it cannot.
+pub async fn catch_up(app: &App) -> bool {
+    app.leader().is_some() && app.barrier(app.deadline()).await.is_ok()
+}
+
+/// Reads this node's state, to compare it with saved backups.
+pub fn inspect<T>(app: &App, read: impl FnOnce(&Store) -> T) -> T {
+    app.node.read(read)
 }
 
 async fn make(

@@ -13,6 +13,12 @@ pub fn status(app: &App) -> Status {
     app.node.status()
 }
 
+/// The epoch and the incarnation, as far as this node knows them. Cheap enough for every response.
+#[must_use]
+pub fn epoch_and_incarnation(app: &App) -> (u64, Option<u64>) {
+    app.node.read(|store| (store.epoch().0, store.incarnation().map(|id| id.0)))
+}
+
 /// What all members can do.
 #[must_use]
 pub fn level(app: &App) -> Level {

@@ -13,6 +13,7 @@ mod gate;
 pub mod guest;
 pub mod hosts;
 mod http2;
+pub mod identity;
 pub mod link;
 pub mod message;
 pub mod metrics;

@@ -3,6 +3,7 @@
 mod draft;
 mod flaw;
 mod intake;
+mod lineage;
 mod schedule;
 mod shelf;
 
@@ -10,15 +11,14 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 pub use coracle_raft::snapshot::Contents;
-use coracle_recipes::Recipes;
 pub use coracle_recipes::word as family_word;
-use coracle_store::Loader;
+use coracle_store::Verifier;
 
 pub use self::draft::Draft;
 pub use self::flaw::Flaw;
 pub use self::intake::{Taken, pass_on};
 pub(crate) use self::schedule::start;
-pub use self::shelf::Shelf;
+pub use self::shelf::{Foreign, Saved, Shelf};
 
 /// Why a backup was not saved, or is none.
 #[derive(Debug, thiserror::Error)]
@@ -39,20 +39,44 @@ impl Error {
     }
 }
 
-/// Check all of a backup: its checksums, and that its rows make the state whose hash it names. That builds the state, and
-/// takes the memory for it. `name` is for errors. Blocks.
+/// Check all of a backup: its checksums, and that its rows make the state whose hash it names. Memory use does not depend on the
+/// size of the backup. `name` is for errors. Blocks.
 ///
 /// # Errors
 /// It is no good backup, or cannot be read.
 pub fn verify(bytes: impl Read, name: &Path) -> Result<Contents, Error> {
-    let mut loader = Loader::new(Box::new(Recipes));
-    let contents = flaw::survey(bytes, name, |table, key, value| loader.row(table, key, value))?;
-    loader.finish().map_err(|error| Flaw::Rows(error.to_string()))?;
+    let mut verifier = Verifier::default();
+    let contents = flaw::survey(bytes, name, |table, key, value| verifier.row(table, key, value))?;
+    verifier.finish().map_err(|error| Flaw::Rows(error.to_string()))?;
     Ok(contents)
 }
 
-/// Check the bytes of a backup alone, in little memory. Blocks.
+/// Open a file that should be a backup.
+///
+/// # Errors
+/// It cannot be read, or is a directory.
+pub fn open(file: &Path) -> Result<impl Read + use<>, Error> {
+    if file.is_dir() {
+        return Err(Flaw::of_directory(file).into());
+    }
+    std::fs::File::open(file).map(io::BufReader::new).map_err(Error::file("read", file))
+}
+
+/// Check the bytes of a backup alone. Blocks.
 pub(crate) fn check(file: &Path) -> Result<Contents, Error> {
-    let bytes = std::fs::File::open(file).map_err(Error::file("read", file))?;
-    flaw::survey(io::BufReader::new(bytes), file, |_, _, _| Ok(()))
+    flaw::survey(open(file)?, file, |_, _, _| Ok(()))
+}
+
+/// Rejects a backup whose keys alone exceed this process's memory. Loading it would abort the process.
+pub(crate) fn check_memory(contents: &Contents) -> Result<(), String> {
+    // A key takes at least so many bytes more in memory than in a file.
+    const OVERHEAD: u64 = 64;
+    let needed: u64 = contents.families.values().map(|it| it.bytes + it.records * OVERHEAD).sum();
+    match coracle_host::memory::available() {
+        Some(available) if needed > available => Err(format!(
+            "not enough memory to load this backup: restore it with the memory that the node will have, about four \
+             times the size of the data data_bytes={needed} memory_bytes={available}"
+        )),
+        _ => Ok(()),
+    }
 }

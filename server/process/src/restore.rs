@@ -41,7 +41,8 @@ pub struct Restored {
 /// Why not, for people.
 pub async fn restore(file: &Path, config: &Config, beginning: Beginning) -> Result<Restored, String> {
     // What is wrong with the file is said in the words of `verify`, and before anything is made.
-    backup::check(file).map_err(|error| format!("{error} file={}", file.display()))?;
+    let contents = backup::check(file).map_err(|error| format!("{error} file={}", file.display()))?;
+    backup::check_memory(&contents)?;
     // The node says where it is when it starts. Any address replaces a loopback one, and `0.0.0.0` is none to dial.
     let mut peer = config.peer_listen;
     if peer.ip().is_unspecified() {
@@ -58,6 +59,12 @@ pub async fn restore(file: &Path, config: &Config, beginning: Beginning) -> Resu
 /// # Errors
 /// Why not, for people.
 pub async fn recover(from: &Path, data: &Path, beginning: Beginning) -> Result<Restored, String> {
+    if from.is_file() {
+        return Err(format!(
+            "--from is a file, not a data directory: `coracle snapshot restore` reads a backup, and `coracle import-etcd` a snapshot of etcd from={}",
+            from.display()
+        ));
+    }
     make(Source::Directory(from), data, Founding::default(), beginning).await
 }
 

@@ -122,3 +122,51 @@ async fn verify_names_what_is_wrong_with_a_file() {
     fails(folder, "", "snapshot verify absent", 1, "No such file").await;
     fails(folder, "", "snapshot verify n1", 1, "directory").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_command_names_the_one_that_reads_the_file_it_got() {
+    let (cluster, good) = node_and_backup().await;
+    let (folder, url) = (cluster.folder(), &cluster.nodes[0].url());
+    fs::write(folder.join("ours.snap"), good).unwrap();
+    fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/../etcd-file/tests/etcd.db"), folder.join("etcd.db"))
+        .unwrap();
+    for (line, says) in [
+        ("snapshot verify etcd.db", "`coracle import-etcd"),
+        ("snapshot restore etcd.db --data new", "`coracle import-etcd"),
+        ("snapshot restore n1 --data new", "`coracle recover"),
+        ("import-etcd ours.snap", "`coracle snapshot restore"),
+        ("import-etcd n1", "`coracle recover"),
+        ("recover --from ours.snap --data new", "`coracle snapshot restore"),
+    ] {
+        fails(folder, url, line, 1, says).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_larger_than_the_memory_is_verified_and_not_restored() {
+    let cluster = Cluster::start(1).await;
+    let (folder, node) = (cluster.folder(), &cluster.nodes[0]);
+    for key in 0..34 {
+        node.http()
+            .put(&format!("/v1/kv/{key}"), "v".repeat(1 << 20))
+            .patience(wait::PATIENCE)
+            .expect(201)
+            .await;
+    }
+    printed(folder, &node.url(), "snapshot save large.snap").await;
+    for (line, code, says) in
+        [("verify large.snap", 0, ""), ("restore large.snap --data new", 1, "not enough memory")]
+    {
+        let mut limited = tokio::process::Command::new("sh");
+        limited
+            .args(["-c", &format!("ulimit -d 32000; exec \"$0\" snapshot {line}")])
+            .arg(coracle_tests::program::path());
+        let output = limited.current_dir(folder).output().await.unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(code) && said.contains(says),
+            "{line}: {}: {said}",
+            output.status
+        );
+    }
+}

@@ -54,6 +54,12 @@ impl Source {
         let Some(urls) =
             name.to_str().filter(|text| text.contains("://") || (has_port(text) && !name.exists()))
         else {
+            if name.join("IDENTITY").exists() {
+                return Err(Failure::Other(format!(
+                    "this is a data directory of Coracle, not of etcd: `coracle recover --from DIR` creates a cluster from it path={}",
+                    name.display()
+                )));
+            }
             return Ok(Self::File(if name.is_dir() { name.join("member/snap/db") } else { name.to_owned() }));
         };
         let tls = TlsOptions {

@@ -40,6 +40,13 @@ impl Contact {
         self.tell.is_some() && !self.is_made()
     }
 
+    /// Passes on why a call does not use an endpoint that responds.
+    pub(super) fn report(&self, reason: &str) {
+        if let Some(tell) = self.tell {
+            tell(reason);
+        }
+    }
+
     /// An attempt has ended.
     pub(super) fn note(&self, failure: Option<&Failure>) {
         if !self.is_made() && !matches!(failure, Some(Failure::Absent { .. } | Failure::Unfit { .. })) {

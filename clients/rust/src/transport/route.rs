@@ -20,6 +20,13 @@ use crate::names::Names;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Route(usize);
 
+impl Route {
+    /// Its position among so many endpoints.
+    pub(super) fn index(self, endpoints: usize) -> usize {
+        self.0 % endpoints
+    }
+}
+
 /// See the module.
 pub(crate) struct Routes {
     /// Base URLs without a slash at the end; at least one.
@@ -45,7 +52,7 @@ impl Routes {
     }
 
     pub(crate) fn endpoint(&self, route: Route) -> &str {
-        &self.endpoints[route.0 % self.endpoints.len()]
+        &self.endpoints[route.index(self.endpoints.len())]
     }
 
     pub(crate) fn in_use(&self) -> Route {

@@ -50,7 +50,7 @@ impl Inner {
             format!("no leader yet: {there} of {all} voters are there, and will elect one")
         } else {
             format!(
-                "no leader: {there} of {all} voters are there, and it takes {}. Nobody answers as {}: start them, or mend that",
+                "no leader: {there} of {all} voters are there, and it takes {}. Nobody answers as {}: start them, or fix the connection. Only if they are lost for good, use `coracle recover`",
                 all / 2 + 1,
                 absent.join(", ")
             )

@@ -21,9 +21,12 @@ fn store() -> Store {
 
 fn load<'a>(rows: impl Iterator<Item = (Table, &'a [u8], &'a [u8])>) -> Store {
     let mut loader = Loader::new(Box::new(NoProgram));
+    let mut verifier = coracle_store::Verifier::default();
     for (table, key, value) in rows {
         loader.row(table, key, value).expect("rows of a store");
+        verifier.row(table, key, value).expect("rows of a store");
     }
+    verifier.finish().expect("a whole store");
     // Loading counts and hashes everything from scratch and compares it with the running hash.
     loader.finish().expect("a whole store")
 }
@@ -407,5 +410,10 @@ fn a_damaged_row_is_found() {
             loader.row(row.table, &row.key, row.value.as_ref().unwrap()).unwrap();
         }
         assert!(loader.finish().is_err());
+        let mut verifier = coracle_store::Verifier::default();
+        let mut rest = rows.iter().enumerate().filter(|(position, _)| *position != missing);
+        let checked =
+            rest.try_for_each(|(_, row)| verifier.row(row.table, &row.key, row.value.as_ref().unwrap()));
+        assert!(checked.and_then(|()| verifier.finish()).is_err());
     }
 }

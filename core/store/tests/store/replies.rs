@@ -45,9 +45,12 @@ fn timed(at: u64, number: u64) -> String {
 
 fn restarted(store: &Store) -> Store {
     let mut loader = Loader::new(Box::new(NoProgram));
+    let mut verifier = coracle_store::Verifier::default();
     for row in store.rows() {
-        loader.row(row.table, &row.key, &row.value.unwrap()).unwrap();
+        loader.row(row.table, &row.key, row.value.as_ref().unwrap()).unwrap();
+        verifier.row(row.table, &row.key, row.value.as_ref().unwrap()).unwrap();
     }
+    verifier.finish().unwrap();
     loader.finish().unwrap()
 }
 

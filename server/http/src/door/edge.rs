@@ -8,6 +8,7 @@ use http::HeaderValue;
 
 use crate::door::guest::Guest;
 use crate::door::hosts::Hosts;
+use crate::door::identity::Identity;
 use crate::door::metrics::Metrics;
 use crate::door::overload::Overload;
 use crate::say::made::Made;
@@ -25,6 +26,7 @@ pub struct Shared {
     pub made: Made,
     /// Id of this node, as a header.
     pub member: HeaderValue,
+    pub identity: Identity,
     /// What is answered to one request too many.
     pub overload: Overload,
 }
@@ -48,6 +50,7 @@ impl Edge {
     pub fn new(app: App, hosts: Hosts, guest: Guest) -> Self {
         Self(Arc::new(Shared {
             member: HeaderValue::from(app.id()),
+            identity: Identity::new(&app),
             overload: Overload::new(app.config.max_requests),
             metrics: Metrics::default(),
             hosts,

@@ -22,6 +22,7 @@ use crate::door::exit::Entered;
 use crate::door::gate;
 use crate::door::guest::{self, Visit};
 use crate::door::hosts;
+use crate::door::identity::CLUSTER;
 use crate::door::link::{Gone, Link, while_there};
 use crate::door::message::{Body, Request, Response};
 use crate::routes::router::{self, Handled, Way};
@@ -98,6 +99,7 @@ impl Service {
         }
         headers.insert(header::CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
         headers.insert(MEMBER, edge.member.clone());
+        headers.insert(CLUSTER, edge.identity.current(&edge).1);
         if !headers.contains_key(REVISION) {
             headers.insert(REVISION, respond::number(edge.revision().0));
         }
@@ -188,7 +190,9 @@ fn handled(
     peer: Arc<Peer>,
     admitted: Admitted,
 ) -> (&'static str, Handled, Option<Entered>) {
-    if let Err(refused) = check(edge, &request, &peer) {
+    if let Err(refused) =
+        check(edge, &request, &peer).and_then(|()| edge.identity.check(edge, request.headers()))
+    {
         return ("", Box::pin(std::future::ready(Err(refused))), None);
     }
     let (route, found) = router::lead(request.method(), request.uri().path());

@@ -28,7 +28,9 @@ const ABOUT: &str = "Keys, sessions and recipes of coordination, over HTTP. Any 
     `/problems/{code}`. A path that is not here is 404 `route_not_found`, another method 405 `method_not_allowed`.\
     \n\nA closed cluster wants a token, a password or a client certificate. `x-right` says what an operation needs.\
     \n\nEvery call takes the headers `traceparent` and `tracestate` of W3C Trace Context, and ignores those that are \
-    not valid. The answer to a traced call has the header `traceparent`; its problem and its events have that member.";
+    not valid. The answer to a traced call has the header `traceparent`; its problem and its events have that member.\
+    \n\nEvery response has the header `Coracle-Cluster`. If a request repeats it, a node of another cluster rejects the \
+    request with 410 `epoch_changed`.";
 
 /// The document as it is served, made once.
 pub fn text() -> &'static str {
@@ -363,7 +365,10 @@ fn problem(codes: &[Code]) -> Value {
     let schema = json!({ "allOf": [{ "$ref": PROBLEM }, { "properties": { "code": { "enum": codes } } }] });
     json!({
         "description": meanings.join(" "),
-        "headers": { "Coracle-Revision": { "$ref": "#/components/headers/Coracle-Revision" } },
+        "headers": {
+            "Coracle-Cluster": { "$ref": "#/components/headers/Coracle-Cluster" },
+            "Coracle-Revision": { "$ref": "#/components/headers/Coracle-Revision" },
+        },
         "content": { PROBLEM_JSON: { "schema": schema } },
     })
 }
@@ -381,6 +386,7 @@ fn good(status: u16, row: &Endpoint) -> Value {
     let mut header = |name: &str| {
         headers.insert(name.to_owned(), json!({ "$ref": format!("#/components/headers/{name}") }))
     };
+    header("Coracle-Cluster");
     header("Coracle-Revision");
     if row.changes {
         header("Idempotency-Replayed");
@@ -402,6 +408,7 @@ fn headers() -> Value {
     let header = |says: &str, schema: Value| json!({ "description": says, "schema": schema });
     let number = || json!({ "type": "integer", "format": "uint64", "minimum": 0 });
     json!({
+        "Coracle-Cluster": header("Identifies the cluster: `CLUSTER_ID; epoch=N; incarnation=ID`. The incarnation is absent below feature level 7.", json!({ "type": "string" })),
         "Coracle-Revision": header("The revision that the answer reflects.", number()),
         "Coracle-Create-Revision": header("Revision of the change that made the key.", number()),
         "Coracle-Version": header("Changes of the key since it was made.", number()),

@@ -70,6 +70,8 @@ pub fn json_bytes(status: StatusCode, revision: Revision, body: Vec<u8>) -> Resp
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
     let headers = response.headers_mut();
+    // With those that every response gets, the map would otherwise have to grow.
+    headers.reserve(8);
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(REVISION, number(revision.0));
     response

@@ -26,6 +26,24 @@ pub enum Flaw {
     Newer { what: &'static str, found: u32, known: u32 },
 }
 
+impl Flaw {
+    /// For a directory that was given in place of a backup.
+    pub(super) fn of_directory(path: &Path) -> Self {
+        Self::Foreign(if path.join("IDENTITY").exists() {
+            "it is a node's data directory: `coracle recover --from DIR` creates a cluster from it"
+        } else if path.join("member/snap/db").exists() {
+            "it is a data directory of etcd: `coracle import-etcd DIR` copies its keys into a running cluster"
+        } else {
+            "it is a directory: name one of the .snap files in it"
+        })
+    }
+}
+
+/// The magic number of etcd's database format, bbolt, and its offset behind the header of the first page.
+const BBOLT: ([u8; 4], usize) = (0xED0C_DAED_u32.to_le_bytes(), 16);
+const OF_ETCD: &str = "it is a snapshot in etcd's format, as `etcdctl snapshot save` writes: `coracle import-etcd FILE` copies \
+    its keys into a running cluster, and with --dry-run checks it. Use `coracle snapshot save` for complete backups";
+
 /// How files begin that are easily taken for a backup.
 const OTHERS: &[(&[u8], &str)] = &[
     (b"\x1f\x8b", "it is compressed with gzip: `gunzip` it first"),
@@ -46,11 +64,18 @@ pub(super) fn survey(
     each: impl FnMut(Table, &[u8], &[u8]) -> Result<(), LoadError>,
 ) -> Result<Contents, Error> {
     let mut start = Vec::new();
-    bytes.by_ref().take(MAGIC.len() as u64).read_to_end(&mut start).map_err(Error::file("read", name))?;
+    bytes
+        .by_ref()
+        .take((BBOLT.1 + BBOLT.0.len()) as u64)
+        .read_to_end(&mut start)
+        .map_err(Error::file("read", name))?;
     if start.is_empty() {
         return Err(Flaw::Foreign("it is empty").into());
     }
-    if !MAGIC.starts_with(&start) {
+    if !MAGIC.starts_with(&start) && !start.starts_with(&MAGIC) {
+        if start.get(BBOLT.1..) == Some(&BBOLT.0[..]) {
+            return Err(Flaw::Foreign(OF_ETCD).into());
+        }
         let known = OTHERS.iter().find(|(magic, _)| start.starts_with(magic));
         return Err(Flaw::Foreign(known.map_or("it does not begin with CORASNAP", |(_, what)| what)).into());
     }

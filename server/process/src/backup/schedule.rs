@@ -1,7 +1,8 @@
 //! The backups that a node saves by itself.
 //!
 //! The directory is the memory: the next one is due by the newest that is there. So restarts neither put it off nor push the
-//! others out, and nodes that share a directory share the work.
+//! others out. Among nodes that share a directory, the one that saved the newest backup saves the next. The others wait a
+//! little longer, and take over if it does not.
 
 use std::num::NonZero;
 use std::path::PathBuf;
@@ -12,10 +13,13 @@ use coracle_app::{App, backup, cluster};
 use tokio::time::{Instant, sleep};
 
 use super::Taken;
-use super::shelf::{Shelf, now};
+use super::lineage::State;
+use super::shelf::{Backup, Foreign, Shelf, lineage, now};
 
 /// After a failure; and so long a node that starts waits for its cluster before that counts as one.
 const RETRY: Duration = Duration::from_mins(1);
+/// The longest time that a node leaves to the one that saved the newest backup.
+const TAKEOVER: Duration = Duration::from_mins(1);
 
 /// Save backups until the node drains, if it is set up for that.
 pub(crate) fn start(app: &App) {
@@ -32,29 +36,41 @@ pub(crate) fn start(app: &App) {
 async fn run(app: &App, shelf: &Shelf) {
     let (every, cluster) = (app.config.snapshot_every.as_duration(), cluster::status(app).cluster);
     let started = Instant::now();
+    // The metric is set even if no leader is ever elected.
+    newest(app, &shelf.backups(cluster).await, every);
+    while app.leader().is_none() && started.elapsed() < RETRY.min(every) {
+        sleep(Duration::from_millis(200)).await;
+    }
+    let (mut last_saved, mut has_warned) = (None, false);
     loop {
-        if let Some(saved) = shelf.newest(cluster).await {
-            // One from the future says nothing of when the last was saved.
-            if let Some(age) = now().checked_sub(saved).map(Duration::from_secs) {
-                app.backups.last_success.fetch_max(saved, Ordering::Relaxed);
-                if age < every {
-                    sleep(every.saturating_sub(age)).await;
-                    continue;
-                }
+        // Listed first: once the node has caught up, its state is not behind any of its cluster's backups.
+        let backups = shelf.backups(cluster).await;
+        if backup::catch_up(app).await
+            && !has_warned
+            && let Some(foreign) = Foreign::of(&lineage(&state(app), &backups), &backups)
+        {
+            tracing::warn!("{foreign}");
+            has_warned = true;
+        }
+        if let Some(newest) = newest(app, &backups, every) {
+            let is_ours = last_saved.as_ref() == Some(&newest.path);
+            let due = if is_ours { every } else { every + TAKEOVER.min(every / 2) };
+            let left = due.saturating_sub(Duration::from_secs(now().saturating_sub(newest.saved)));
+            if !left.is_zero() {
+                sleep(left).await;
+                continue;
             }
         }
-        if app.leader().is_none() && started.elapsed() < RETRY.min(every) {
-            sleep(Duration::from_millis(200)).await;
-            continue;
-        }
         let began = Instant::now();
-        match save(app, shelf).await {
-            Ok((file, bytes)) => {
+        match save(app, shelf, &backups).await {
+            Ok(Some((file, bytes))) => {
                 tracing::info!(file = %file.display(), bytes, took = ?began.elapsed(), "backup saved");
                 app.backups.last_success.store(now(), Ordering::Relaxed);
+                last_saved = Some(file);
                 // Whoever carries the files away at once does not get more of them.
                 sleep(every).await;
             }
+            Ok(None) => tracing::debug!("backup discarded: another node has saved one in the meantime"),
             Err(reason) => {
                 tracing::error!(reason, dir = %shelf.dir.display(), "backup failed");
                 app.backups.failures.fetch_add(1, Ordering::Relaxed);
@@ -64,11 +80,26 @@ async fn run(app: &App, shelf: &Shelf) {
     }
 }
 
-async fn save(app: &App, shelf: &Shelf) -> Result<(PathBuf, u64), String> {
+fn state(app: &App) -> State {
+    backup::inspect(app, |store| State::from(store))
+}
+
+/// The last backup that was saved of this node's incarnation. Updates the metric.
+fn newest<'a>(app: &App, backups: &'a [Backup], every: Duration) -> Option<&'a Backup> {
+    // Another node's clock may be a little ahead. A time far in the future does not say when a backup was saved.
+    let latest = now() + TAKEOVER.min(every).as_secs();
+    let ancestors = lineage(&state(app), backups).ancestors.into_iter().rev().map(|index| &backups[index]);
+    let newest = ancestors.filter(|backup| backup.saved <= latest).max_by_key(|backup| backup.saved)?;
+    app.backups.last_success.fetch_max(newest.saved, Ordering::Relaxed);
+    Some(newest)
+}
+
+/// Returns `None` if another node was quicker. `known` are the backups that were there before.
+async fn save(app: &App, shelf: &Shelf, known: &[Backup]) -> Result<Option<(PathBuf, u64)>, String> {
     let draft = shelf.draft().await.map_err(|error| error.to_string())?;
     let backup = backup::own(app).await.map_err(|fault| fault.detail.clone())?;
     let pieces = futures::stream::unfold(backup, |mut backup| async { Some((backup.next().await?, backup)) });
     let contents = draft.fill(pieces, Taken::default()).await.map_err(|error| error.to_string())?;
-    let (file, _) = shelf.put(draft, &contents).await.map_err(|error| error.to_string())?;
-    Ok((file, contents.bytes))
+    let saved = shelf.put_unless_saved(draft, &contents, known).await.map_err(|error| error.to_string())?;
+    Ok(saved.map(|saved| (saved.path, contents.bytes)))
 }

@@ -1,20 +1,25 @@
 //! A directory of backups in rotation, named `coracle-CLUSTER-TIME-rREVISION.snap`.
 //!
-//! Only files with such a name are ever deleted, only those of the same cluster, and only behind a good new one. So a cluster
-//! that has begun anew by mistake does not push out the backups of the one before it.
+//! A file is deleted only after a good new backup, only if it has such a name, and only if its contents show that it is an
+//! earlier state of the same incarnation ([`Lineage`]). A file that cannot be read stays.
 
-use std::fs::{self, DirBuilder};
-use std::io;
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, BufReader};
 use std::num::NonZero;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use coracle_api::Instant;
-use coracle_raft::snapshot::Contents;
+use coracle_raft::snapshot::{self, Contents};
 use coracle_raft::world;
 
+use super::lineage::{Lineage, State};
 use super::{Draft, Error};
+
+/// A node waits at most `LOCK_ATTEMPTS` times `LOCK_PAUSE` for the lock on the directory.
+const LOCK_ATTEMPTS: usize = 100;
+const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -22,6 +27,64 @@ pub struct Shelf {
     pub dir: PathBuf,
     /// How many stay; `None`: all.
     pub keep: Option<NonZero<usize>>,
+}
+
+/// The result of [`Shelf::put`].
+#[derive(Debug)]
+pub struct Saved {
+    pub path: PathBuf,
+    pub deleted: Vec<PathBuf>,
+    /// Found during rotation.
+    pub foreign: Option<Foreign>,
+}
+
+/// Backups that have the cluster's id, but belong to another history. Displayed as a warning.
+#[derive(Debug)]
+pub struct Foreign {
+    count: usize,
+    /// The one with the highest revision.
+    file: PathBuf,
+}
+
+impl Foreign {
+    pub(super) fn of(lineage: &Lineage, backups: &[Backup]) -> Option<Self> {
+        let highest =
+            lineage.foreign.iter().map(|index| &backups[*index]).max_by_key(|it| it.state.revision)?;
+        Some(Self { count: lineage.foreign.len(), file: highest.path.clone() })
+    }
+}
+
+impl std::fmt::Display for Foreign {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "the backup directory has backups of another incarnation of this cluster: it was bootstrapped again, or lost data. \
+             If that was not intended, stop the cluster and restore with `coracle snapshot restore`. Rotation does not \
+             delete these backups; move them away when you no longer need them count={} highest_revision={}",
+            self.count,
+            self.file.display()
+        )
+    }
+}
+
+/// A file in the directory.
+#[derive(Debug)]
+pub(super) struct Backup {
+    pub path: PathBuf,
+    /// In seconds of the Unix epoch.
+    pub saved: u64,
+    state: State,
+}
+
+/// `backups` as seen from `state`.
+pub(super) fn lineage(state: &State, backups: &[Backup]) -> Lineage {
+    Lineage::of(state, &backups.iter().map(|backup| backup.state).collect::<Vec<_>>())
+}
+
+/// The state in a file, if that is a backup of this cluster.
+fn state_in(path: &Path, cluster: u128) -> Option<State> {
+    let (position, head) = snapshot::peek(BufReader::new(File::open(path).ok()?), path).ok()?;
+    (position.cluster == cluster).then(|| State::from(&head))
 }
 
 /// What a name says; older ones are less.
@@ -63,54 +126,103 @@ impl Shelf {
         Draft::begin(&self.dir).await
     }
 
-    /// Give a filled draft its name, and delete those that are too many then. Answers its path and theirs.
+    /// Give a filled draft its name, and delete the earlier backups that exceed `keep`.
     ///
     /// # Errors
     /// As the file system says.
-    pub async fn put(&self, draft: Draft, contents: &Contents) -> Result<(PathBuf, Vec<PathBuf>), Error> {
-        let (cluster, new) =
-            (contents.position.cluster, Label { saved: now(), revision: contents.head.revision.0 });
-        let path = self.dir.join(new.name(cluster));
+    pub async fn put(&self, draft: Draft, contents: &Contents) -> Result<Saved, Error> {
+        let (cluster, state, this) = (contents.position.cluster, State::from(&contents.head), self.clone());
+        let path = world::aside(move || this.free_path(cluster, &state)).await;
         draft.name(path.clone()).await?;
         let this = self.clone();
-        Ok((path, world::aside(move || this.thin_out(cluster, new)).await?))
+        world::aside(move || this.rotate(cluster, &state, path)).await
     }
 
-    /// When the newest one of a cluster was saved, in seconds of the Unix epoch.
-    pub(super) async fn newest(&self, cluster: u128) -> Option<u64> {
+    /// As [`Self::put`], unless another node has saved a backup since `known` was listed. Then the draft is discarded.
+    pub(super) async fn put_unless_saved(
+        &self,
+        draft: Draft,
+        contents: &Contents,
+        known: &[Backup],
+    ) -> Result<Option<Saved>, Error> {
+        let dir = self.dir.clone();
+        let _lock = world::aside(move || lock(&dir)).await;
+        let is_concurrent = |backup: &Backup| {
+            backup.state.incarnation == contents.head.incarnation
+                && known.iter().all(|it| it.path != backup.path)
+        };
+        if self.backups(contents.position.cluster).await.iter().any(is_concurrent) {
+            return Ok(None);
+        }
+        self.put(draft, contents).await.map(Some)
+    }
+
+    /// As [`Self::list`]; none if the directory cannot be read.
+    pub(super) async fn backups(&self, cluster: u128) -> Vec<Backup> {
         let this = self.clone();
-        world::aside(move || Some(this.labels(cluster).ok()?.last()?.saved)).await
+        world::aside(move || this.list(cluster)).await.unwrap_or_default()
     }
 
-    /// The oldest first.
-    fn labels(&self, cluster: u128) -> io::Result<Vec<Label>> {
-        let mut labels = Vec::new();
+    /// The readable backups with this cluster id, in the order that [`Lineage::of`] needs.
+    fn list(&self, cluster: u128) -> io::Result<Vec<Backup>> {
+        let mut backups = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
-            let label = entry.file_name().to_str().and_then(|name| Label::of(name, cluster));
-            labels.extend(label.filter(|_| entry.file_type().is_ok_and(|kind| kind.is_file())));
-        }
-        labels.sort_unstable();
-        Ok(labels)
-    }
-
-    /// The new one stays, whatever a clock has done.
-    fn thin_out(&self, cluster: u128, new: Label) -> Result<Vec<PathBuf>, Error> {
-        let Some(keep) = self.keep else { return Ok(Vec::new()) };
-        let mut others = self.labels(cluster).map_err(Error::file("list", &self.dir))?;
-        others.retain(|label| *label != new);
-        others.truncate(others.len().saturating_sub(keep.get() - 1));
-        let mut deleted = Vec::new();
-        for path in others.into_iter().map(|label| self.dir.join(label.name(cluster))) {
-            match fs::remove_file(&path) {
-                Ok(()) => deleted.push(path),
-                // Several nodes may share the directory.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(Error::file("delete an old snapshot", &path)(error)),
+            if let Some(Label { saved, .. }) =
+                entry.file_name().to_str().and_then(|name| Label::of(name, cluster))
+                && entry.file_type().is_ok_and(|kind| kind.is_file())
+                && let Some(state) = state_in(&entry.path(), cluster)
+            {
+                backups.push(Backup { path: entry.path(), saved, state });
             }
         }
-        Ok(deleted)
+        backups.sort_unstable_by_key(|backup| (backup.state.position(), backup.saved));
+        Ok(backups)
     }
+
+    /// The path for a backup that is saved now. It replaces only a backup of the same state.
+    fn free_path(&self, cluster: u128, state: &State) -> PathBuf {
+        let mut label = Label { saved: now(), revision: state.revision.0 };
+        let is_same = |other: State| (other.incarnation, other.hash) == (state.incarnation, state.hash);
+        loop {
+            let path = self.dir.join(label.name(cluster));
+            if !path.is_file() || state_in(&path, cluster).is_some_and(is_same) {
+                return path;
+            }
+            label.saved += 1;
+        }
+    }
+
+    /// The new backup at `path` stays, whatever a clock has done.
+    fn rotate(&self, cluster: u128, state: &State, path: PathBuf) -> Result<Saved, Error> {
+        let Some(keep) = self.keep else { return Ok(Saved { path, deleted: Vec::new(), foreign: None }) };
+        let mut backups = self.list(cluster).map_err(Error::file("list", &self.dir))?;
+        backups.retain(|backup| backup.path != path);
+        let lineage = lineage(state, &backups);
+        let mut deleted = Vec::new();
+        for old in lineage.surplus(keep.get() - 1).map(|index| &backups[index].path) {
+            match fs::remove_file(old) {
+                Ok(()) => deleted.push(old.clone()),
+                // Several nodes may share the directory.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(Error::file("delete an old snapshot", old)(error)),
+            }
+        }
+        Ok(Saved { path, deleted, foreign: Foreign::of(&lineage, &backups) })
+    }
+}
+
+/// Locks the directory against other nodes. Without the lock, the worst case is a second backup in one period.
+fn lock(dir: &Path) -> Option<File> {
+    let dir = File::open(dir).ok()?;
+    for _ in 0..LOCK_ATTEMPTS {
+        match dir.try_lock() {
+            Ok(()) => return Some(dir),
+            Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_PAUSE),
+            Err(TryLockError::Error(_)) => break,
+        }
+    }
+    None
 }
 
 #[cfg(test)]
@@ -128,17 +240,5 @@ mod tests {
         for other in [format!("{name}.gz"), format!("keep-{name}"), name.replace("r812", "r0812")] {
             assert_eq!(Label::of(&other, CLUSTER), None, "{other}");
         }
-    }
-
-    #[test]
-    fn the_new_one_stays_though_the_clock_has_gone_back() {
-        let dir = tempfile::tempdir().unwrap();
-        let shelf = Shelf { dir: dir.path().to_owned(), keep: NonZero::new(2) };
-        let labels = [(100, 50), (200, 9), (200, 10)].map(|(saved, revision)| Label { saved, revision });
-        for label in labels {
-            fs::write(dir.path().join(label.name(CLUSTER)), "").unwrap();
-        }
-        assert_eq!(shelf.thin_out(CLUSTER, labels[0]).unwrap().len(), 1);
-        assert_eq!(shelf.labels(CLUSTER).unwrap(), [labels[0], labels[2]]);
     }
 }

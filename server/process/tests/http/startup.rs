@@ -175,3 +175,28 @@ async fn a_directory_opens_with_its_misspelt_list_and_an_advertised_address() {
     let config = Config::load(flags.map(|(name, text)| (name.into(), text.into())), [], None).unwrap();
     Server::start(config).await.unwrap().stop().await;
 }
+
+#[tokio::test]
+async fn responses_and_metrics_identify_the_cluster_and_a_request_can_require_it() {
+    let running = start(|_| ()).await;
+    running.expect(201, "PUT", "/v1/kv/k", "x").await;
+    let status = running.expect(200, "GET", "/v1/cluster", "").await.json();
+    let id = status["cluster_id"].as_str().unwrap();
+    let missing = running.expect(404, "GET", "/v1/kv/missing", "").await;
+    let own = missing.header("coracle-cluster").unwrap();
+    let incarnation = own.strip_prefix(&format!("{id}; epoch=0; incarnation=")).unwrap();
+    let metrics = running.expect(200, "GET", "/metrics", "").await;
+    let info = format!("coracle_cluster_info{{cluster_id=\"{id}\",incarnation=\"{incarnation}\"}} 1\n");
+    assert!(metrics.text().contains(&info) && metrics.text().contains("\ncoracle_epoch 0\n"));
+
+    let (other_id, other_incarnation) = ("0".repeat(32), format!("{id}; incarnation=0"));
+    for (sent, status) in
+        [(own, 200), (id, 200), (&other_id, 410), (&other_incarnation, 410), ("production", 400)]
+    {
+        let before = running.state();
+        let mut client = Client::connect(running.address).await;
+        let answer = client.call("PUT", "/v1/kv/k", &[("Coracle-Cluster", sent)], b"y").await;
+        assert_eq!((answer.status, answer.header("coracle-cluster")), (status, Some(own)), "{sent}");
+        assert_eq!(running.state() != before, status == 200, "{sent}");
+    }
+}

@@ -8,6 +8,11 @@ use coracle_raft::node::{Figures, MemberFigures, Status};
 use super::page::{Page, labels, seconds};
 
 pub fn consensus(page: &mut Page, status: &Status, figures: &Figures) {
+    let incarnation = status.incarnation.map(|id| id.to_string()).unwrap_or_default();
+    let identity =
+        labels(&[("cluster_id", &crate::cluster_id(status.cluster)), ("incarnation", &incarnation)]);
+    page.gauges("cluster_info", "Always 1, with the cluster that this node belongs to", [(identity, 1)]);
+    page.gauge("epoch", "When the cluster was last restored, in seconds since 1970, or 0", status.epoch);
     page.flag("server_has_leader", "Whether a leader is known", status.leader.is_some());
     page.flag("is_leader", "Whether this node leads", status.leader == Some(status.id));
     page.counter("leader_changes", "Times that a leader was found or lost", figures.leader_changes);

@@ -1,0 +1,212 @@
+//! The cluster that a client stays with when its endpoints lead to different ones (ADR 0034).
+//!
+//! The first response chooses the cluster. Later requests name it in `Coracle-Cluster`, so a node of another cluster rejects
+//! them without executing them. The client then either tries the next endpoint, or changes to that cluster: at once if it has
+//! a newer epoch, and otherwise only if it has replaced the chosen one at all endpoints. Responses without the header, from
+//! older servers and from proxies, are always accepted.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use coracle_api::{ClusterIdentity, Effect};
+use reqwest::header::{HeaderName, HeaderValue};
+use reqwest::{RequestBuilder, Response, StatusCode};
+
+use super::{Failure, Route, Transport};
+
+const HEADER: HeaderName = HeaderName::from_static(ClusterIdentity::HEADER);
+/// How long the chosen cluster must be gone before the client returns to one it has left, or goes to an older epoch. Behind a
+/// load balancer, one endpoint can lead to both.
+const GONE: Duration = Duration::from_secs(5);
+/// How many clusters that the client has left are remembered.
+const REMEMBERED: usize = 8;
+
+/// Shared by all transports of one client.
+#[derive(Debug)]
+pub(crate) struct Affinity(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    chosen: Option<(ClusterIdentity, HeaderValue)>,
+    /// What each endpoint responded last.
+    endpoints: Vec<Seen>,
+    /// Since when only other clusters have responded.
+    missing_since: Option<Instant>,
+    left: Vec<ClusterIdentity>,
+    /// Why the client avoids an endpoint, until the chosen cluster responds again.
+    conflict: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Seen {
+    Nothing,
+    Chosen,
+    /// Another cluster, first on this route.
+    Other(Route),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Same,
+    Followed,
+    Avoided { chosen: ClusterIdentity },
+}
+
+impl Affinity {
+    pub(crate) fn new(endpoints: usize) -> Self {
+        let endpoints = vec![Seen::Nothing; endpoints];
+        Self(Mutex::new(State {
+            chosen: None,
+            endpoints,
+            missing_since: None,
+            left: Vec::new(),
+            conflict: None,
+        }))
+    }
+
+    pub(crate) fn chosen(&self) -> Option<ClusterIdentity> {
+        self.state().chosen.as_ref().map(|(identity, _)| *identity)
+    }
+
+    /// Adds the reason for avoiding an endpoint to a failure that ends a call. The last attempt may have been elsewhere.
+    pub(super) fn explain(&self, mut failure: Failure) -> Failure {
+        if let Failure::Absent { detail, .. } | Failure::Broken { detail, .. } = &mut failure
+            && let Some(conflict) = self.state().conflict.as_ref().filter(|it| !detail.contains(*it))
+        {
+            *detail = format!("{detail}; {conflict}");
+        }
+        failure
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn observe(&mut self, route: Route, seen: (ClusterIdentity, &HeaderValue), now: Instant) -> Verdict {
+        let (identity, endpoint) = (seen.0, route.index(self.endpoints.len()));
+        let chosen = self.chosen.as_ref().map(|(chosen, _)| *chosen);
+        let mut verdict = Verdict::Same;
+        if let Some(chosen) = chosen.filter(|chosen| chosen.conflicts_with(&identity)) {
+            if !self.follows(&chosen, &identity, route, now) {
+                return Verdict::Avoided { chosen };
+            }
+            self.left.insert(0, chosen);
+            self.left.truncate(REMEMBERED);
+            self.endpoints.fill(Seen::Nothing);
+            verdict = Verdict::Followed;
+        }
+        // A node that is still joining knows less about its cluster.
+        let detail = |it: ClusterIdentity| (it.incarnation.is_some(), it.epoch);
+        if verdict == Verdict::Followed || chosen.is_none_or(|chosen| detail(identity) > detail(chosen)) {
+            self.chosen = Some((identity, seen.1.clone()));
+        }
+        (self.endpoints[endpoint], self.missing_since, self.conflict) = (Seen::Chosen, None, None);
+        verdict
+    }
+
+    /// Notes that `other` has responded, and decides whether the client changes to it.
+    fn follows(
+        &mut self,
+        chosen: &ClusterIdentity,
+        other: &ClusterIdentity,
+        route: Route,
+        now: Instant,
+    ) -> bool {
+        if other.epoch > chosen.epoch {
+            return true;
+        }
+        if self.missing_since.is_none() {
+            // The chosen cluster has responded since these were seen.
+            self.endpoints.iter_mut().filter(|it| **it != Seen::Chosen).for_each(|it| *it = Seen::Nothing);
+        }
+        let missing = now.saturating_duration_since(*self.missing_since.get_or_insert(now));
+        let count = self.endpoints.len();
+        let seen = &mut self.endpoints[route.index(count)];
+        // Routes go through the endpoints in turn, so a second route to this one means that all others were tried.
+        let has_tried_all = count == 1 || matches!(*seen, Seen::Other(first) if first != route);
+        if !matches!(seen, Seen::Other(_)) {
+            *seen = Seen::Other(route);
+        }
+        let is_replaced = has_tried_all && !self.endpoints.contains(&Seen::Chosen);
+        let (is_older, was_left) =
+            (other.epoch < chosen.epoch, self.left.iter().any(|it| !it.conflicts_with(other)));
+        match (is_older, was_left) {
+            // The chosen cluster is its successor.
+            (true, true) => false,
+            (false, false) => is_replaced,
+            _ => is_replaced && missing >= GONE,
+        }
+    }
+}
+
+impl Transport {
+    /// Sends a request to the chosen cluster only, and returns the head of the response.
+    pub(super) async fn head(&self, route: Route, mut request: RequestBuilder) -> Result<Response, Failure> {
+        let expected = self.affinity.state().chosen.clone();
+        if let Some((_, value)) = &expected {
+            request = request.header(HEADER, value.clone());
+        }
+        let response = self.exchange(route, request).await?;
+        let value = response.headers().get(HEADER);
+        let Some(seen) = value.and_then(|it| Some((it.to_str().ok()?.parse::<ClusterIdentity>().ok()?, it)))
+        else {
+            return Ok(response);
+        };
+        let identity = seen.0;
+        let was_rejected = response.status() == StatusCode::GONE
+            && expected.is_some_and(|(expected, _)| expected.conflicts_with(&identity));
+        let verdict = self.affinity.state().observe(route, seen, Instant::now());
+        let url = self.routes.endpoint(route);
+        match verdict {
+            Verdict::Same | Verdict::Followed if !was_rejected => Ok(response),
+            Verdict::Same | Verdict::Followed => {
+                let detail = format!("{url} now belongs to another cluster cluster=\"{identity}\"");
+                Err(Failure::Broken { detail, effect: Effect::None })
+            }
+            Verdict::Avoided { chosen } => {
+                let detail = format!(
+                    "{url} belongs to another cluster than the one in use: remove it from the endpoints, or stop that \
+                     cluster cluster=\"{identity}\" in_use=\"{chosen}\""
+                );
+                if self.affinity.state().conflict.replace(detail.clone()).is_none() {
+                    self.contact.report(&detail);
+                }
+                Err(Failure::Broken {
+                    detail,
+                    effect: if was_rejected { Effect::None } else { Effect::Unknown },
+                })
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether the client accepts a response of the cluster with this incarnation and epoch, at this second.
+    fn accepts(affinity: &Affinity, start: Instant, (incarnation, epoch): (u64, u64), second: u64) -> bool {
+        let seen = (ClusterIdentity::new(1, epoch, Some(incarnation)), &HeaderValue::from_static(""));
+        let verdict = affinity.state().observe(Route::default(), seen, start + Duration::from_secs(second));
+        !matches!(verdict, Verdict::Avoided { .. })
+    }
+
+    #[test]
+    fn behind_a_load_balancer_the_client_does_not_alternate() {
+        let (affinity, start, first, second) = (Affinity::new(1), Instant::now(), (1, 0), (2, 0));
+        let accepts = |cluster, at| accepts(&affinity, start, cluster, at);
+        assert!(accepts(first, 0) && accepts(second, 1));
+        assert!(!accepts(first, 2) && accepts(second, 6) && !accepts(first, 8));
+        assert!(accepts(first, 13), "the second cluster is gone");
+    }
+
+    #[test]
+    fn an_older_epoch_is_followed_late_and_a_replaced_one_never() {
+        let (affinity, start, wiped, restored) = (Affinity::new(1), Instant::now(), (1, 0), (2, 7));
+        let accepts = |cluster, at| accepts(&affinity, start, cluster, at);
+        assert!(accepts(restored, 0) && !accepts(wiped, 1) && accepts(wiped, 6));
+        assert!(accepts((3, 8), 7) && !accepts(wiped, 8) && !accepts(wiped, 1000));
+    }
+}
