@@ -124,6 +124,18 @@ tests:
           - exp_labels: {severity: warning, job: coracle, name: n3}
             exp_annotations: {summary: "Member n3 of coracle answers and does not catch up"}
 
+  - name: "CoracleReplacedClusterRuns: not for an old member that stops at once"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_restore_conflicts_total{job="coracle", instance="a"}', values: 0 0 2x18 32+30x15}
+    alert_rule_test:
+      - {alertname: CoracleReplacedClusterRuns, eval_time: 8m, exp_alerts: []}
+      - alertname: CoracleReplacedClusterRuns
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coracle, instance: a}
+            exp_annotations: {summary: "a meets a second cluster that runs on the same restored data"}
+
   - name: "CoracleLeaderChangesOften: not for a rolling restart"
     interval: 1m
     input_series:

@@ -54,6 +54,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.name }} of {{ $labels.job }} answers and does not catch up"
+      - alert: CoracleReplacedClusterRuns
+        expr: rate(coracle_restore_conflicts_total[3m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} meets a second cluster that runs on the same restored data"
       - alert: CoracleLeaderChangesOften
         expr: max by (job) (increase(coracle_leader_changes_total[1h])) > 12
         for: 5m

@@ -6,7 +6,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use coracle_client::api::{Instant, Span};
 use coracle_client::quote;
 use coracle_server::backup::family_word;
-use coracle_server::{Beginning, Config, Refounded, Restored, config};
+use coracle_server::{Beginning, Config, Refounded, Replacement, Restored, config};
 use serde_json::json;
 
 use crate::connection::Connection;
@@ -16,6 +16,9 @@ use crate::exit::{ERROR, Failure};
 #[command(
     after_help = "It makes the data directory of a new cluster, and asks no node. Settings come from flags, variables and a file, as
 those of `serve` do. Sessions, locks and receipts of the old cluster end, and messages in flight come back.
+
+Disable the old members first: if a majority of them comes back, it can serve as a second cluster. An old member stops
+for good when it dials the new cluster, unless the old cluster is serving at that moment (see --replace).
 
 Examples:
   coracle snapshot restore today.snap --data /var/lib/coracle      a cluster of one; others can --join it
@@ -43,6 +46,9 @@ pub struct Restore {
     /// Although the settings have `join`: this is the one node that is restored, and the others start empty
     #[arg(long, conflicts_with = "initial_cluster")]
     alone: bool,
+    /// Also stop old members whose cluster is still serving, when they dial the new cluster
+    #[arg(long, conflicts_with = "trial")]
+    replace: bool,
     #[command(flatten)]
     begin: Begin,
 }
@@ -53,6 +59,10 @@ pub struct Restore {
 has the last log entry of the highest term, and then the highest index, as the command says. The data in DIR stay
 as they are, and what only other members had acknowledged is not in the new cluster. Its other members begin with
 empty directories and --join.
+
+Disable the lost members first: they can be a majority by themselves, and serve as a second cluster if they come back.
+Run the new cluster at the old member's peer address. Old members that dial it there stop for good, even if their
+cluster is serving. To examine a copy of a live cluster's data, pass --trial.
 
 Example:
   coracle recover --from /var/lib/coracle --data /var/lib/coracle-new
@@ -71,17 +81,25 @@ pub struct Recover {
 
 #[derive(Debug, clap::Args)]
 struct Begin {
-    /// The time of the restore, as `date +%s` prints it; the same for all founders [default: now]
+    /// The time of the restore, as `date +%s` prints it; the same on all initial members [default: now]
     #[arg(long, value_name = "SECONDS")]
     epoch: Option<u64>,
     /// Skip so many ids of a counter, more than the old cluster can have given out since; may be repeated
     #[arg(long, value_name = "NAME=COUNT", value_parser = advance)]
     advance_counter: Vec<(String, i64)>,
+    /// Make a copy that never stops a member of the old cluster
+    #[arg(long)]
+    trial: bool,
 }
 
-impl From<Begin> for Beginning {
-    fn from(begin: Begin) -> Self {
-        Self { epoch: begin.epoch, advance: begin.advance_counter }
+impl Begin {
+    fn beginning(self, is_declared: bool) -> Beginning {
+        let replacement = match (self.trial, is_declared) {
+            (true, _) => Replacement::Trial,
+            (false, true) => Replacement::Declared,
+            (false, false) => Replacement::UnlessServing,
+        };
+        Beginning { epoch: self.epoch, advance: self.advance_counter, replacement }
     }
 }
 
@@ -94,7 +112,7 @@ fn advance(text: &str) -> Result<(String, i64), &'static str> {
 }
 
 pub async fn restore(connection: &Connection, restore: Restore) -> Result<(), Failure> {
-    let Restore { file, data, name, initial_cluster, cluster_token, config, alone, begin } = restore;
+    let Restore { file, data, name, initial_cluster, cluster_token, config, alone, replace, begin } = restore;
     if file == Path::new("-") {
         return Err(Failure::Usage("a restore reads the snapshot twice: give it as a file".into()));
     }
@@ -111,7 +129,9 @@ pub async fn restore(connection: &Connection, restore: Restore) -> Result<(), Fa
         let reason = "the settings have `join`, but each restored node would be a cluster of its own: restore one node only, with --alone, and start the others with empty directories";
         return Err(nothing("restored", reason));
     }
-    let made = coracle_server::restore(&file, &config, begin.into()).await;
+    let beginning = begin.beginning(replace);
+    let replacement = beginning.replacement;
+    let made = coracle_server::restore(&file, &config, beginning).await;
     let made = made.map_err(|reason| nothing("restored", &reason))?;
     let others: Vec<_> =
         config.initial_cluster.0.iter().map(|it| &*it.name).filter(|it| *it != config.name).collect();
@@ -123,12 +143,17 @@ pub async fn restore(connection: &Connection, restore: Restore) -> Result<(), Fa
             others.join(" and ")
         );
     }
+    if made.cluster.former.len() > 1 {
+        warn_of_old_members("the old members", replacement);
+    }
     warn(&made);
     Ok(())
 }
 
 pub async fn recover(connection: &Connection, recover: Recover) -> Result<(), Failure> {
-    let made = coracle_server::recover(&recover.from, &recover.data, recover.begin.into()).await;
+    let beginning = recover.begin.beginning(true);
+    let replacement = beginning.replacement;
+    let made = coracle_server::recover(&recover.from, &recover.data, beginning).await;
     let made = made.map_err(|reason| nothing("recovered", &reason))?;
     report(connection, &made, &recover.data, 1)?;
     let Refounded { name, former, revision, .. } = &made.cluster;
@@ -139,13 +164,37 @@ pub async fn recover(connection: &Connection, recover: Recover) -> Result<(), Fa
             others.join(" and "),
             written(&made.cluster)
         );
-        say!(
-            "coracle: they cannot come into the new cluster with their old data. Never start {} again: with them it could be a second one",
-            quote(&recover.from.display().to_string())
-        );
+        warn_of_old_members(&others.join(" and "), replacement);
+        if replacement != Replacement::Trial {
+            say!(
+                "coracle: never start {} again: it counts towards a majority of the old cluster",
+                quote(&recover.from.display().to_string())
+            );
+        }
     }
     warn(&made);
     Ok(())
+}
+
+fn warn_of_old_members(members: &str, replacement: Replacement) {
+    let exception = match replacement {
+        Replacement::Trial => {
+            say!(
+                "coracle: this is a trial copy, which never stops the old cluster. Keep clients of the old cluster away from it"
+            );
+            return;
+        }
+        Replacement::UnlessServing => {
+            ", unless the old cluster is serving at that moment (--replace stops it even then)"
+        }
+        Replacement::Declared => ", even if the old cluster is serving (--trial prevents that)",
+    };
+    say!(
+        "coracle: disable {members} before you start the new cluster: members that come back can be a majority by themselves, and serve as a second cluster"
+    );
+    say!(
+        "coracle: an old member stops for good if it reaches the new cluster at an old member's peer address, with the same peer secret or CA{exception}"
+    );
 }
 
 fn nothing(done: &str, reason: &str) -> Failure {
@@ -174,7 +223,7 @@ fn report(connection: &Connection, made: &Restored, data: &Path, founders: usize
         ("revision", revision.to_string()),
         ("last log entry", format!("term {term}, index {index}")),
         ("last written", written),
-        ("new epoch", format!("{epoch}, from revision {}", epoch.start())),
+        ("new epoch", format!("{epoch} or later: the second in which it first serves")),
         ("sessions ended", ended.sessions.to_string()),
         ("keys gone with them", ended.keys.to_string()),
     ];

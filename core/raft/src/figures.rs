@@ -39,6 +39,8 @@ pub struct Figures {
     pub leader_changes: u64,
     /// Time since the last of them.
     pub leader_age: Duration,
+    /// Connection attempts between this node and a cluster that replaces its own, or that its own replaces.
+    pub restore_conflicts: u64,
     pub sessions_expired: u64,
     pub watchers: u64,
     pub traffic: Vec<(NodeId, Class, Traffic)>,
@@ -114,6 +116,7 @@ impl Inner {
             applied: status.applied.saturating_sub(self.shared.since.index),
             leader_changes: self.leader_changes.load(Ordering::Relaxed),
             leader_age: self.shared.since.leader.lock().unwrap_or_else(PoisonError::into_inner).elapsed(),
+            restore_conflicts: self.peers_seen.succession.conflicts(),
             sessions_expired: self.sessions_expired.load(Ordering::Relaxed),
             watchers: self.shared.hub.watchers(),
             traffic: self.peers.traffic(),

@@ -16,8 +16,28 @@ const MISSED: Duration = Duration::from_millis(700);
 /// The same after a start that came to nothing. Members that were refused by it pause for two seconds, and then may ask only
 /// once a second.
 const MISSED_AGAIN: Duration = Duration::from_millis(3500);
+/// How long the start of a restored node waits for the first leader to begin the epoch.
+const EPOCH: Duration = Duration::from_secs(3);
 
 impl Inner {
+    /// The last step of a start. It does something only in a cluster that is new, restored or recovered.
+    pub async fn bootstrap(&self, identity: Identity) -> Result<(), StartError> {
+        if identity.founder && !self.raft.is_initialized().await.unwrap_or(true) {
+            self.found(identity.members).await?;
+        }
+        self.wait_for_epoch().await;
+        Ok(())
+    }
+
+    /// Writes fail until a restored cluster has begun its epoch. Usually that is soon, and early clients had better wait.
+    async fn wait_for_epoch(&self) {
+        let deadline = tokio::time::Instant::now() + self.timing.scale(EPOCH);
+        while self.shared.is_epoch_pending()
+            && self.check_running().is_ok()
+            && self.pause(deadline).await.is_ok()
+        {}
+    }
+
     /// The first machine of a cluster that comes back with an empty disk would found another one at its old address. Members
     /// that miss it look for it here within moments.
     pub async fn check_that_nobody_misses_it(
@@ -41,7 +61,7 @@ impl Inner {
         )))
     }
 
-    pub async fn found(&self, founders: Vec<(NodeId, Member)>) -> Result<(), StartError> {
+    async fn found(&self, founders: Vec<(NodeId, Member)>) -> Result<(), StartError> {
         match self.raft.initialize(founders.into_iter().collect::<BTreeMap<_, _>>()).await {
             Ok(()) => Ok(()),
             // Another founder was faster, and its vote or its log got here first: the same cluster.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::Path;
 
-use coracle_store::Level;
+use coracle_store::{Epoch, Level};
 
 use crate::files;
 use crate::opening;
@@ -14,14 +14,16 @@ use crate::types::{Member, NodeId};
 pub const FORMAT: u32 = 2;
 pub(crate) const FILE: &str = "IDENTITY";
 
-/// Keep builds away that would not know what the entries of this level mean.
+/// Keep builds away that would not know what the entries of this level mean, and record the epoch of a restored cluster.
 ///
 /// # Errors
 /// As the file system says; the file is as it was then.
-pub fn mark(data: &Path, level: Level) -> io::Result<()> {
+pub fn mark(data: &Path, level: Level, epoch: Option<Epoch>) -> io::Result<()> {
     let format = if level < Level::TWO { 1 } else { 2 };
     match Identity::read(data).map_err(io::Error::other)? {
-        Some(identity) if identity.format < format => Identity { format, ..identity }.write(data),
+        Some(old) if old.format < format || old.epoch < epoch => {
+            Identity { format: format.max(old.format), epoch: epoch.max(old.epoch), ..old }.write(data)
+        }
         _ => Ok(()),
     }
 }
@@ -47,6 +49,9 @@ pub struct Identity {
     pub votes: bool,
     /// Of a founder that began with the state of another cluster: a hash of that, which is mixed into `cluster`. Else 0.
     pub origin: u128,
+    /// The epoch of a restored cluster, once it has begun. It tells two restores with the same cluster id apart, also
+    /// before the log is replayed.
+    pub epoch: Option<Epoch>,
 }
 
 impl Identity {
@@ -86,6 +91,9 @@ impl Identity {
         if self.origin != 0 {
             let _ = writeln!(text, "origin {:032x}", self.origin);
         }
+        if let Some(epoch) = self.epoch {
+            let _ = writeln!(text, "epoch {epoch}");
+        }
         for (id, member) in &self.members {
             let _ = writeln!(text, "member {id}\t{}\t{}\t{}", member.name, member.peer, member.client);
         }
@@ -102,6 +110,7 @@ impl Identity {
             founder: false,
             votes: false,
             origin: 0,
+            epoch: None,
         };
         for line in text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
             let (word, rest) = line.split_once(' ').ok_or_else(|| format!("damaged line {line:?}"))?;
@@ -110,6 +119,7 @@ impl Identity {
                 "format" => format = Some(rest.parse::<u32>().map_err(|_| damaged())?),
                 "cluster" => identity.cluster = u128::from_str_radix(rest, 16).map_err(|_| damaged())?,
                 "origin" => identity.origin = u128::from_str_radix(rest, 16).map_err(|_| damaged())?,
+                "epoch" => identity.epoch = Some(Epoch(rest.parse().map_err(|_| damaged())?)),
                 "node" => identity.node = rest.parse().map_err(|_| damaged())?,
                 "founder" => identity.founder = rest.parse().map_err(|_| damaged())?,
                 "votes" => identity.votes = rest.parse().map_err(|_| damaged())?,
@@ -147,6 +157,7 @@ mod tests {
             founder: true,
             votes: true,
             origin: 9,
+            epoch: Some(Epoch(5)),
         }
     }
 
@@ -160,10 +171,10 @@ mod tests {
     fn a_higher_level_is_marked_once() {
         let folder = tempfile::tempdir().unwrap();
         identity().write(folder.path()).unwrap();
-        mark(folder.path(), Level::FIRST).unwrap();
+        mark(folder.path(), Level::FIRST, None).unwrap();
         assert_eq!(Identity::read(folder.path()).unwrap(), Some(identity()));
-        mark(folder.path(), Level::TWO).unwrap();
-        mark(folder.path(), Level::FIRST).unwrap();
+        mark(folder.path(), Level::TWO, None).unwrap();
+        mark(folder.path(), Level::FIRST, None).unwrap();
         assert_eq!(Identity::read(folder.path()).unwrap(), Some(Identity { format: 2, ..identity() }));
     }
 

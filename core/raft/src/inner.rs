@@ -30,6 +30,7 @@ use crate::peers::{Door, PeersSeen, RaftDoor};
 use crate::propose::{Answered, Proposal};
 use crate::read_barrier::ReadBarrier;
 use crate::shared::Shared;
+use crate::succession;
 use crate::timing::Timing;
 use crate::types::{NodeId, Types};
 use crate::upkeep;
@@ -170,15 +171,14 @@ impl Inner {
         node.check_that_nobody_misses_it(&identity, &options, has_tried).await?;
         node.post_first_notices(&identity, &options).await?;
         node.spawn_tasks(identity.votes);
-        if identity.founder && !node.raft.is_initialized().await.unwrap_or(true) {
-            node.found(identity.members).await?;
-        }
+        node.bootstrap(identity).await?;
         Ok(node)
     }
 
     fn spawn_tasks(self: &Arc<Self>, votes: bool) {
         let mut tasks = leader::duties(self);
         tasks.push(upkeep::mirror(self.clone()).boxed());
+        tasks.push(succession::run(self.clone()).boxed());
         tasks.push(upkeep::sweep(self.clone()).boxed());
         tasks.push(contact::run(self.clone()).boxed());
         tasks.push(members::news::run(self.clone()).boxed());

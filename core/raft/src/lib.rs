@@ -34,6 +34,7 @@ mod returns;
 mod shared;
 pub mod snapshot;
 mod strangers;
+mod succession;
 mod timing;
 mod took;
 pub mod traced;
@@ -44,4 +45,5 @@ pub mod wal;
 pub mod world;
 
 pub use node::{Circumstance, MemberError, Node, Options, RenewError, Start, StartError, Status, Watch};
+pub use opening::discard_unused_bootstrap;
 pub use timing::Timing;

@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use coracle_store::{Change, Flaw, Level, Reply, Revision, SessionId, Store};
+use coracle_store::{Change, Epoch, Flaw, Level, Reply, Revision, SessionId, Store};
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -26,23 +26,28 @@ pub struct Machine {
     disk: Arc<Disk>,
     /// Log entries that are refused instead of applied (ADR 0016).
     refused: Vec<u64>,
-    /// The data directory, and the level of the log for which it is marked.
+    /// The data directory, and the level of the log and the epoch for which it is marked.
     data: PathBuf,
-    marked: Level,
+    marked: (Level, Option<Epoch>),
 }
 
 impl Machine {
     #[must_use]
     pub fn new(shared: Arc<Shared>, disk: Arc<Disk>, refused: Vec<u64>, data: PathBuf) -> Self {
-        Self { shared, disk, refused, data, marked: Level::FIRST }
+        Self { shared, disk, refused, data, marked: (Level::FIRST, None) }
     }
 
-    /// Nothing of a new level is answered before older builds are kept away from this directory.
+    /// Nothing of a new level is answered before older builds are kept away from this directory, and nothing of a new
+    /// epoch before the directory names it.
     fn mark(&mut self) {
-        let level = self.shared.read().store.level();
-        if level > self.marked {
-            match identity::mark(&self.data, level) {
-                Ok(()) => self.marked = level,
+        let (level, epoch) = {
+            let store = &self.shared.read().store;
+            self.shared.set_epoch_pending(store.pending_epoch().is_some());
+            (store.level(), store.restored_epoch())
+        };
+        if (level, epoch) > self.marked {
+            match identity::mark(&self.data, level, epoch) {
+                Ok(()) => self.marked = (level, epoch),
                 // Once more with the next entry.
                 Err(error) => {
                     tracing::warn!(%error, "the data directory is not marked for its level of the log");

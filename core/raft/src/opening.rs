@@ -13,12 +13,14 @@ use crate::members::FOUNDERS;
 use crate::node::{Options, Start, StartError};
 use crate::refound;
 use crate::shared::Applied;
-use crate::types::{Member, Membership, NodeId};
+use crate::succession;
+use crate::types::{LogId, Member, Membership, NodeId};
 use crate::wal::{self, Wal};
 use crate::world;
 
 /// What a node keeps in its directory, its key aside.
-const FILES: [&str; 4] = ["IDENTITY", "IDENTITY.new", "HIGH-WATER", "PEERS"];
+const FILES: [&str; 6] =
+    ["IDENTITY", "IDENTITY.new", "HIGH-WATER", "PEERS", succession::REPLACED, succession::TRIALS];
 const FOLDERS: [&str; 3] = ["log", "state", "snapshots"];
 
 /// Whose data directory this is; a new one becomes what the options say.
@@ -27,6 +29,7 @@ pub fn identify(options: &Options) -> Result<Identity, StartError> {
     create_private(data)
         .map_err(|error| StartError::Data(format!("cannot create {}: {error}", data.display())))?;
     if let Some(identity) = Identity::read(data).map_err(StartError::Data)? {
+        succession::check_not_replaced(data)?;
         check_same(&identity, options)?;
         return Ok(identity);
     }
@@ -52,6 +55,7 @@ pub fn identify(options: &Options) -> Result<Identity, StartError> {
             founder: false,
             votes: *votes,
             origin: 0,
+            epoch: None,
         },
     };
     identity
@@ -100,6 +104,28 @@ pub fn forget(data: &Path) {
     }
     for folder in FOLDERS {
         let _ = files::current().remove_dir(&data.join(folder));
+    }
+}
+
+/// Empty the directory of an initial member that never got an entry from a leader, for example because the other members
+/// rejected its bootstrap, so that it can join under a new id. Any other directory stays as it is. Blocks.
+pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) {
+    let Ok(Some(identity)) = Identity::read(data) else { return };
+    if !identity.founder || identity.members.len() == 1 || identity.origin != 0 {
+        return;
+    }
+    // The first entry is the one that each initial member writes for itself.
+    let is_unused = |last: Option<LogId>| last.is_none_or(|last| last.index == 0);
+    // The open log keeps the directory locked.
+    let Ok(log) = refound::open_log(data, &identity) else { return };
+    if !is_unused(log.stamp().last) {
+        return;
+    }
+    let Ok((disk, _, position)) = Disk::open(data, program) else { return };
+    disk.close();
+    if is_unused(position.applied) {
+        tracing::info!("discarding a bootstrap that never received data, to join instead");
+        forget(data);
     }
 }
 
@@ -177,6 +203,7 @@ pub fn found(members: &[Member], token: &str, own: &Member) -> Result<Identity, 
         founder: true,
         votes: false,
         origin: 0,
+        epoch: None,
     })
 }
 

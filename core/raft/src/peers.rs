@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_store::Flaw;
+use coracle_store::{Epoch, Flaw, Store};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -24,12 +24,14 @@ use crate::identity::Identity;
 use crate::inner::{Inner, Raft};
 use crate::members::FOUNDERS;
 use crate::network::{
-    self, BoxFuture, Greeting, Hello, Local, RaftService, Reject, ReplySender, Service, Unavailable,
+    self, BoxFuture, Greeting, Hello, Local, RaftService, Reject, Relation, ReplySender, Restored, Service,
+    Unavailable,
 };
 use crate::node::Circumstance;
 use crate::opening;
 use crate::shared::Shared;
 use crate::strangers::Strangers;
+use crate::succession::{Succession, Successor};
 use crate::timing::Timing;
 use crate::types::{LogId, Member, NodeId, SnapshotMeta, Types, Vote};
 use crate::wal::Wal;
@@ -46,6 +48,9 @@ const ANSWER: Duration = Duration::from_secs(10);
 pub struct PeersSeen {
     id: NodeId,
     cluster: u128,
+    /// As the data directory recorded it before this start.
+    epoch: Option<Epoch>,
+    pub succession: Succession,
     /// Another one at each start.
     process: u64,
     strangers: Strangers,
@@ -78,6 +83,8 @@ impl PeersSeen {
         Self {
             id: identity.node,
             cluster: identity.cluster,
+            epoch: identity.epoch,
+            succession: Succession::new(data.clone()),
             process: world::random::<u64>().max(1),
             strangers: Strangers::new(identity),
             wal,
@@ -169,8 +176,38 @@ impl PeersSeen {
 
     /// Nothing that belongs to consensus is taken before.
     fn check_member(&self, vote: &Vote) -> Result<(), Unavailable> {
+        if !self.succession.is_cleared() {
+            return Err(unavailable("this node has not checked that its cluster was not replaced"));
+        }
         let from = *vote.leader_id.node_id();
         if self.knows(from) { Ok(()) } else { Err(unavailable(format!("no news of member {from} yet"))) }
+    }
+
+    fn epoch(&self, store: &Store) -> Option<Epoch> {
+        self.epoch.or_else(|| store.restored_epoch())
+    }
+
+    /// Whether this node has more than the first entry, which each initial member writes for itself.
+    fn has_data(&self) -> bool {
+        [self.wal.stamp().last, self.shared.read().position].iter().flatten().any(|last| last.index > 0)
+    }
+
+    /// If this is an initial member without data: why it stops, given that `member` belongs to a restored cluster.
+    pub fn cannot_bootstrap(&self, member: &str) -> Option<String> {
+        (self.id <= FOUNDERS && !self.has_data()).then(|| self.strangers.beside_restored(member))
+    }
+
+    /// The successor that has answered at the address of member `by`, if it is one.
+    fn successor(&self, by: NodeId, reject: &Reject) -> Option<Successor> {
+        let Reject::Restored(theirs) = reject else { return None };
+        let applied = self.shared.read();
+        let member = match applied.membership.membership().get_node(&by) {
+            Some(member) => format!("member {by} ({} at {})", member.name, member.peer),
+            None => self.strangers.name(by),
+        };
+        let succeeds =
+            theirs.succeeds(network::root(&applied.store, self.cluster), self.epoch(&applied.store));
+        succeeds.then(|| Successor::new(theirs.cluster, theirs.relation == Relation::Replaced, member))
     }
 
     /// The least that a member must have of the log. A founder tells where it is once it has some of it, and the membership
@@ -193,8 +230,11 @@ impl PeersSeen {
 impl Local for PeersSeen {
     fn greeting(&self) -> Greeting {
         let stamp = self.wal.stamp();
+        let store = &self.shared.read().store;
+        let epoch = self.epoch(store);
         Greeting {
-            version: network::version(self.shared.read().store.level()),
+            version: network::version(store.level(), epoch),
+            epoch,
             cluster: self.cluster,
             id: self.id,
             last_log: stamp.last.map_or(0, |id| id.index),
@@ -215,6 +255,23 @@ impl Local for PeersSeen {
         *self.sought.lock().unwrap_or_else(PoisonError::into_inner) = Some((by.to, from));
     }
 
+    fn restored(&self, peer: &Hello) -> Option<Restored> {
+        let store = &self.shared.read().store;
+        let epoch = self.epoch(store);
+        let relation = match store.predecessors().iter().find(|it| it.cluster() == peer.cluster) {
+            Some(predecessor) if predecessor.is_declared => Relation::Replaced,
+            Some(_) => Relation::Predecessor,
+            None => Relation::Unknown,
+        };
+        let is_earlier_restore = peer.cluster == self.cluster && peer.epoch < epoch;
+        if (relation != Relation::Unknown || is_earlier_restore) && peer.last_log > 0 {
+            self.succession.met_predecessor(peer.cluster, peer.from);
+        }
+        let (cluster, root) = (self.cluster, network::root(store, self.cluster));
+        let is_restored = epoch.is_some() || self.shared.is_epoch_pending();
+        is_restored.then(|| Restored { cluster, root, epoch, relation, founders: self.founders() })
+    }
+
     fn judge(&self, peer: &Hello) -> Result<(), Reject> {
         if self.removed(peer.from) {
             return Err(Reject::Removed);
@@ -233,11 +290,18 @@ impl Local for PeersSeen {
     }
 
     fn refused(&self, by: NodeId, reject: &Reject) {
+        if let Some(successor) = self.successor(by, reject) {
+            return self.succession.met_successor(successor);
+        }
         match reject {
-            Reject::ForeignCluster { .. } => {
-                // The first entry is what each founder writes for itself.
-                let has_data = self.wal.stamp().last.is_some_and(|last| last.index > 0);
-                let at_home = has_data || self.met.load(Ordering::Acquire);
+            Reject::RolledBack { .. } if self.shared.is_epoch_pending() && self.epoch.is_none() => {
+                self.shared.fail(&format!(
+                    "refused by {}: it has already served with this member, after a restore with the same file and --epoch. If it is left from an earlier attempt, stop it and restore it too, or restore all members with a new --epoch. If only this node lost its disk, run `coracle cluster replace` with its name, and start it with an empty data directory and --join",
+                    self.strangers.name(by)
+                ));
+            }
+            Reject::ForeignCluster { .. } | Reject::Restored(_) => {
+                let at_home = self.has_data() || self.met.load(Ordering::Acquire);
                 if let Some(reason) = self.strangers.foreign(by, reject, at_home) {
                     self.shared.fail(&reason);
                 }

@@ -41,6 +41,10 @@ const LEADER_PAUSE: Duration = Duration::from_millis(20);
 
 impl Inner {
     pub async fn propose(&self, command: Bytes, deadline: Instant) -> Result<Reply, Circumstance> {
+        // The command may hold a session id that was generated for the epoch of the backup.
+        if self.shared.is_epoch_pending() {
+            return self.check_running().and(Err(Circumstance::NoLeader));
+        }
         let request = Request::Write(command.clone());
         loop {
             self.check_running()?;
@@ -234,6 +238,7 @@ impl Inner {
             | Action::Configure(_)
             | Action::Raise(_)
             | Action::SetIncarnation(_)
+            | Action::BeginEpoch(_)
             | Action::Transaction(_)
             | Action::Proven(..) => false,
             Action::One(operation) => drains(operation),

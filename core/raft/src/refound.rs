@@ -2,7 +2,8 @@
 //! more (ADR 0024).
 //!
 //! What it is made from stays as it is. The new directory has another cluster id and another key, so that no member of the
-//! old cluster takes it for one of its own, and a new epoch, so that no client does.
+//! old cluster takes it for one of its own, and a new epoch, so that no client does. The directory holds the old state
+//! unchanged; the first leader begins the epoch (ADR 0033).
 
 mod epoch;
 mod site;
@@ -11,7 +12,7 @@ mod source;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use coracle_store::{Ended, Epoch, Program, Revision, Store, Timestamp};
+use coracle_store::{Ended, Epoch, Operation, Predecessor, Program, Reply, Revision, Store, Timestamp};
 use openraft::storage::RaftLogStorage;
 use openraft::vote::RaftLeaderId;
 
@@ -35,8 +36,43 @@ pub struct Founding {
     /// If there are several, each makes its directory out of the same snapshot with the same list, token and epoch.
     pub founders: Vec<Member>,
     pub token: String,
-    /// `None`: now.
+    /// The time of the restore; `None`: now. It is part of the cluster id, and does not decide the revisions.
     pub epoch: Option<Epoch>,
+    pub replacement: Replacement,
+}
+
+/// Which members of the old cluster stop when they dial the new one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Replacement {
+    /// None.
+    Trial,
+    /// Those whose cluster does not serve.
+    #[default]
+    UnlessServing,
+    /// All.
+    Declared,
+}
+
+/// Operations for the beginning of the new epoch. All initial members must plan the same ones.
+pub trait Amendment {
+    fn plan(&mut self, store: &Store) -> Vec<Operation>;
+
+    /// Sees the replies of a dry run, in the same order.
+    ///
+    /// # Errors
+    /// Why the restore has to fail.
+    fn check(&mut self, replies: Vec<Reply>) -> Result<(), String>;
+}
+
+/// No operations.
+impl Amendment for () {
+    fn plan(&mut self, _: &Store) -> Vec<Operation> {
+        Vec::new()
+    }
+
+    fn check(&mut self, _: Vec<Reply>) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// What the new directory begins with.
@@ -52,12 +88,12 @@ pub struct Refounded {
     pub time: Timestamp,
     /// Names of the members that the old cluster had.
     pub former: Vec<String>,
+    /// The new cluster begins this epoch, or a later one if it starts later.
     pub epoch: Epoch,
     pub ended: Ended,
 }
 
-/// Make a member of the new cluster in `data`, which must be empty, absent, or left by an attempt that was cut short. `amend`
-/// sees the state of the new epoch before it is written; several founders must do the same to it.
+/// Make a member of the new cluster in `data`, which must be empty, absent, or left by an attempt that was cut short.
 ///
 /// # Errors
 /// Says what is not as it should be. Nothing that was made stays in `data`.
@@ -66,7 +102,7 @@ pub async fn refound(
     data: &Path,
     founding: Founding,
     program: fn() -> Box<dyn Program>,
-    amend: impl FnOnce(&mut Store) -> Result<(), String>,
+    amend: &mut impl Amendment,
 ) -> Result<Refounded, StartError> {
     epoch::check_wish(&founding, world::wall()).map_err(StartError::Refused)?;
     if let Some(own) = &founding.own {
@@ -92,18 +128,31 @@ async fn found(
     disk: &Disk,
     State { mut store, position, term, own }: State,
     founding: Founding,
-    amend: impl FnOnce(&mut Store) -> Result<(), String>,
+    amend: &mut impl Amendment,
 ) -> Result<Refounded, StartError> {
     let (revision, time) = (store.revision(), store.now());
-    let epoch = epoch::choose(founding.epoch, world::wall(), time, store.next_epoch());
-    let epoch = epoch.map_err(StartError::Refused)?;
-    let ended = store.begin_epoch(epoch);
-    amend(&mut store).map_err(StartError::Refused)?;
+    let now = world::wall();
+    let nominal =
+        epoch::choose(founding.epoch, now, time, store.next_epoch()).map_err(StartError::Refused)?;
+    let epoch = nominal.min(epoch::next_second(now)).max(store.next_epoch());
+    let mut predecessors = Vec::new();
+    if founding.replacement != Replacement::Trial {
+        predecessors.extend(store.predecessors());
+        predecessors.push(Predecessor::new(position.cluster, founding.replacement == Replacement::Declared));
+    }
+    let operations = amend.plan(&store);
+    let arguments =
+        minicbor::to_vec((nominal, &predecessors, &operations)).expect("writing to memory cannot fail");
+    store.prepare_restore(epoch::earliest(nominal, founding.epoch.is_some()), predecessors, operations);
+    let (hash, whole, delta) = (store.hash(), store.live_bytes(), store.take_delta());
+    // A dry run of what the first leader will do.
+    let (ended, replies) = store.begin_epoch(epoch);
+    amend.check(replies).map_err(StartError::Refused)?;
 
     let own = founding.own.unwrap_or(own);
     let mut identity = opening::found(&founding.founders, &founding.token, &own)?;
     // Founders that begin with different rows, or at different places of the log, are not of one cluster.
-    let seen = [&position.encode()[..], &store.hash().to_le_bytes()].concat();
+    let seen = [&position.encode()[..], &hash.to_le_bytes(), &arguments].concat();
     identity.origin = xxhash_rust::xxh3::xxh3_128(&seen);
     identity.cluster ^= identity.origin;
     identity.format = identity::FORMAT;
@@ -112,9 +161,9 @@ async fn found(
     let membership =
         StoredMembership::new(position.applied, membership.map_err(|error| failed(data, &error))?);
     let begins = Position { cluster: identity.cluster, applied: position.applied, membership };
-    let extent = Extent { log: 0, whole: store.live_bytes() };
+    let extent = Extent { log: 0, whole };
     disk.leave_cluster();
-    disk.write(store.take_delta(), begins, extent).await.map_err(|error| failed(data, &error))?;
+    disk.write(delta, begins, extent).await.map_err(|error| failed(data, &error))?;
     begin_log(data, &identity, term + 1).await?;
     // Last: without it the directory is none.
     identity.write(data).map_err(|error| failed(data, &error))?;
@@ -131,7 +180,7 @@ async fn begin_log(data: &Path, identity: &Identity, term: u64) -> Result<(), St
     log.save_vote(&vote).await.map_err(|error| failed(data, &error))
 }
 
-fn open_log(data: &Path, identity: &Identity) -> Result<Wal, StartError> {
+pub(crate) fn open_log(data: &Path, identity: &Identity) -> Result<Wal, StartError> {
     let mut options = wal::Options::new(wal::Identity { cluster: identity.cluster, node: identity.node });
     options.segment_bytes = u32::try_from(opening::segment_bytes(data)).unwrap_or(options.segment_bytes);
     options.high_water = Some(data.join("HIGH-WATER"));

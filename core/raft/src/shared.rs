@@ -65,6 +65,8 @@ pub struct Shared {
     pub diverged: AtomicBool,
     /// And no majority is known to have ours.
     pub doubted: AtomicBool,
+    /// Mirrors [`Store::pending_epoch`], for proposals, which do not lock the state.
+    is_epoch_pending: AtomicBool,
     stopping: AtomicBool,
     stopped: watch::Sender<Option<Arc<str>>>,
 }
@@ -79,6 +81,7 @@ impl Shared {
         let index = applied.position.map_or(0, |id| id.index);
         let (revision, now) = (applied.store.revision().0, applied.store.now());
         Self {
+            is_epoch_pending: AtomicBool::new(applied.store.pending_epoch().is_some()),
             applied: RwLock::new(applied),
             looks: Looks::default(),
             since: Since::new(index),
@@ -107,6 +110,15 @@ impl Shared {
 
     pub fn write(&self) -> RwLockWriteGuard<'_, Applied> {
         self.applied.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this node has a restored state whose epoch has not begun.
+    pub fn is_epoch_pending(&self) -> bool {
+        self.is_epoch_pending.load(Ordering::Acquire)
+    }
+
+    pub fn set_epoch_pending(&self, is_pending: bool) {
+        self.is_epoch_pending.store(is_pending, Ordering::Release);
     }
 
     pub fn begin_applying(&self) {

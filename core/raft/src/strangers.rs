@@ -57,14 +57,29 @@ impl Strangers {
     /// The same by a member of another cluster, which was told of these founders. Answers why this node has to stop, if
     /// it has: never one that is `at_home` in its cluster.
     pub fn foreign(&self, by: NodeId, reject: &Reject, at_home: bool) -> Option<String> {
+        let (founders, is_restored) = match reject {
+            Reject::ForeignCluster { founders, .. } => (founders.as_deref(), false),
+            Reject::Restored(restored) => (Some(&*restored.founders), true),
+            _ => return None,
+        };
+        // Both reasons count as one.
+        let reject = &Reject::ForeignCluster { theirs: 0, founders: None };
         let is_news = self.is_news(by, reject);
-        let Reject::ForeignCluster { founders, .. } = reject else { return None };
-        let differs = self.difference(founders.as_deref());
+        let has_same_list = founders.is_some_and(|theirs| theirs.is_empty() || theirs == self.founders());
+        let differs = match (is_restored, has_same_list) {
+            (true, true) => "it was restored in another attempt, or not from one file with one --epoch and the same options".into(),
+            (true, false) => "it was created by a restore or recovery".into(),
+            (false, _) => self.difference(founders),
+        };
         let refused_by = |id: &NodeId| self.said.was_said(&(*id, discriminant(reject)));
         if !at_home && self.members.keys().all(|id| *id == self.own || refused_by(id)) {
+            if is_restored {
+                return Some(self.beside_restored(&self.name(by)));
+            }
             return Some(format!(
-                "all other founders belong to another cluster, last refused by {}: {differs}. Correct it and start with an empty data directory",
-                self.name(by)
+                "all other founders belong to another cluster, last refused by {}: {differs}. Correct it and start with an empty data directory. If the others were restored and this node has lost its disk since, {}",
+                self.name(by),
+                self.how_to_rejoin()
             ));
         }
         if is_news {
@@ -76,6 +91,21 @@ impl Strangers {
         None
     }
 
+    /// Why an initial member without data stops when `member` belongs to a restored cluster.
+    pub fn beside_restored(&self, member: &str) -> String {
+        format!(
+            "cannot bootstrap: this node has no data, and {member} belongs to a restored cluster. If this node has lost its disk, {}. If only some were restored and this node has never been a member, restore the same file with the same --epoch into an empty data directory",
+            self.how_to_rejoin()
+        )
+    }
+
+    fn how_to_rejoin(&self) -> String {
+        let name = self.members.get(&self.own).map_or("NAME", |own| &own.name);
+        format!(
+            "run `coracle cluster replace {name}` if the cluster lists it, and start this node with --join instead of --initial-cluster"
+        )
+    }
+
     /// What they were told and we were not.
     fn difference(&self, theirs: Option<&str>) -> String {
         let ours = self.founders();
@@ -85,7 +115,7 @@ impl Strangers {
             Some(theirs) if theirs == ours => "--cluster-token differs, or only some were restored, or not from one file with one --epoch; --initial-cluster is the same".into(),
             Some(theirs) if !theirs.contains(',') => {
                 format!(
-                    "it was started without --initial-cluster, and founded a cluster of its own ({theirs})"
+                    "its cluster began with one member ({theirs}), which was started without --initial-cluster or restored by an older version"
                 )
             }
             Some(theirs) => format!("--initial-cluster is {theirs} there and {ours} here"),
@@ -113,6 +143,7 @@ mod tests {
             founder: true,
             votes: false,
             origin: 0,
+            epoch: None,
         })
     }
 

@@ -12,7 +12,7 @@ use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
 use crate::inner::Inner;
-use crate::leader::{clocks, incarnation, level, settings};
+use crate::leader::{clocks, epoch, incarnation, level, settings};
 use crate::types::NodeId;
 use crate::world;
 
@@ -34,14 +34,19 @@ pub async fn mirror(node: Arc<Inner>) {
     let mut metrics = node.raft.server_metrics();
     let (mut known, mut addressed) = (None, BTreeSet::new());
     loop {
-        let server = metrics.borrow_watched().clone();
-        if server.current_leader != known {
-            if server.current_leader == Some(node.id) {
-                clocks::first(&node).await;
+        let mut server = metrics.borrow_watched().clone();
+        if server.current_leader != known && server.current_leader == Some(node.id) {
+            node.peers_seen.succession.cleared().await;
+            clocks::first(&node).await;
+            if epoch::first(&node).await {
                 level::first(&node).await;
                 incarnation::first(&node).await;
                 settings::first(&node).await;
+            } else {
+                server.current_leader = None;
             }
+        }
+        if server.current_leader != known {
             known = server.current_leader;
             node.leader_changes.fetch_add(1, Ordering::Relaxed);
             node.shared.since.leader_changed();

@@ -12,6 +12,7 @@ use crate::operations::{bounded, check_named, written_once};
 use crate::program::Program;
 use crate::record::{Change, Record};
 use crate::reply::{Outcome, Refusal, Reply, TransactionOutcome};
+use crate::restore;
 use crate::store::{State, Store};
 use crate::txn::{Txn, View};
 
@@ -107,12 +108,16 @@ fn run(
                 change(state, program, who, Action::One(operation), spared)
             })
         }
+        Action::BeginEpoch(epoch) if state.level >= Level::SEVEN => {
+            restore::begin_pending(state, program, epoch);
+            Ok(Outcome::None)
+        }
         action => change(state, program, who, action, None),
     }
 }
 
 /// Do an action whole, as one revision, or not at all. For `spared` see [`claim::end_stakes`].
-fn change(
+pub(crate) fn change(
     state: &mut State,
     program: &dyn Program,
     who: &Principal,
@@ -194,6 +199,7 @@ impl Entry<'_> {
             | Action::Etcd(_)
             | Action::Access(_)
             | Action::SetIncarnation(_)
+            | Action::BeginEpoch(_)
             | Action::TakeBack(_)
             | Action::Proven(..) => Err(Refusal::Malformed),
             Action::Advance => {

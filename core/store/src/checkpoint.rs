@@ -18,6 +18,7 @@ use crate::idempotency::former::{Kept, ReplyChange};
 use crate::idempotency::{Saved, SavedRow};
 use crate::ids::{Incarnation, Key, Revision, Timestamp};
 use crate::level::Level;
+use crate::lineage::Lineage;
 use crate::record::{Change, Record};
 use crate::reply::Reply;
 use crate::store::State;
@@ -390,6 +391,7 @@ impl State {
             lost: Some(self.lost.clone()).filter(|lost| !lost.is_empty()),
             floor: Some(self.floor).filter(|floor| floor.0 > 0),
             incarnation: self.incarnation,
+            lineage: Some(self.lineage.clone()).filter(|lineage| *lineage != Lineage::default()),
         };
         let mut bytes = vec![self.level.0];
         minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");
@@ -434,6 +436,8 @@ pub(crate) struct Head {
     /// The incarnation, and the revision at which it was set.
     #[n(12)]
     pub incarnation: Option<(Incarnation, Revision)>,
+    #[n(13)]
+    pub lineage: Option<Lineage>,
 }
 
 /// The value of a reply row.

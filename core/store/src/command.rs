@@ -10,6 +10,7 @@ use minicbor::{Decode, Encode};
 
 use crate::access;
 use crate::claim::Claiming;
+use crate::epoch::Epoch;
 use crate::etcd;
 use crate::ids::{Incarnation, Key, Millis, Revision, SessionId, Value};
 use crate::level::Level;
@@ -117,6 +118,9 @@ pub enum Action {
     /// Leader duty: set [`crate::Store::incarnation`], unless the state has one already. From level 7 on.
     #[n(14)]
     SetIncarnation(#[n(0)] Incarnation),
+    /// Leader duty: begin the epoch of a restored state. Does nothing if it has begun. From level 7 on.
+    #[n(15)]
+    BeginEpoch(#[n(0)] Epoch),
 }
 
 /// One session to expire or to doubt, as the leader last saw it.

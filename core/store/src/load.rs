@@ -139,6 +139,7 @@ impl Loader {
             epoch: head.epoch,
             lost: head.lost.unwrap_or_default(),
             incarnation: head.incarnation,
+            lineage: head.lineage.unwrap_or_default(),
             settings: head.settings,
             level,
             token: head.token.unwrap_or_default(),

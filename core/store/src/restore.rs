@@ -1,21 +1,24 @@
 //! The beginning of an epoch: what is stored stays, and what was promised to somebody ends.
 //!
-//! This is no entry: it is done to a state that is not in a cluster, before one is founded on it. Like an entry it is a
-//! function of its arguments, so that founders who do it each for themselves come to the same rows.
+//! The restore command only prepares the state, so that initial members that each run it get the same rows. The epoch begins
+//! with the first command in the log of the new cluster, so no revision depends on when or how often the command was run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::apply::Entry;
+use crate::apply::{Entry, change};
 use crate::claim;
-use crate::command::{OnExpire, Principal};
+use crate::command::{Action, OnExpire, Operation, Principal};
 use crate::epoch::Epoch;
 use crate::history::History;
 use crate::ids::{Family, Key, Millis, SessionId};
 use crate::level::Level;
+use crate::lineage::{Lineage, Pending, Predecessor};
+use crate::program::Program;
 use crate::record::{Cause, ContentType, Record};
+use crate::reply::Reply;
 use crate::session::{self, Session};
-use crate::store::Store;
+use crate::store::{State, Store};
 use crate::txn::{Draft, Txn};
 
 /// What has ended with an epoch.
@@ -43,44 +46,70 @@ impl Store {
     /// The earliest epoch that can follow this state.
     #[must_use]
     pub fn next_epoch(&self) -> Epoch {
-        Epoch::above(self.state.revision.max(self.state.token))
+        self.state.next_epoch()
     }
 
-    /// Go on in a new epoch, by the newest rules and without a history. Sessions are closed, and what was handed out
-    /// comes back. Keys with a ttl of their own stay for that time.
-    ///
-    /// # Panics
-    /// If the epoch is before [`Self::next_epoch`].
-    pub fn begin_epoch(&mut self, epoch: Epoch) -> Ended {
-        assert!(epoch >= self.next_epoch(), "numbers only rise");
-        let Self { state, program } = self;
-        state.lost.push((state.revision, epoch));
-        (state.epoch, state.revision, state.level) = (epoch, epoch.start(), Level::NEWEST);
+    /// Make this the state of a new cluster, by the newest rules. Nothing else changes until [`Action::BeginEpoch`], which
+    /// also applies `operations`. A source that had not begun its own epoch keeps its operations, after these.
+    pub fn prepare_restore(
+        &mut self,
+        earliest: Epoch,
+        predecessors: Vec<Predecessor>,
+        mut operations: Vec<Operation>,
+    ) {
+        let state = &mut self.state;
+        operations.extend(state.lineage.pending.take().unwrap_or_default().operations);
+        state.lineage = Lineage { predecessors, pending: Some(Pending { earliest, operations }) };
+        state.level = Level::NEWEST;
         // The first leader of the new cluster commits another one.
         state.incarnation = None;
-        state.history = History::after(state.revision);
+    }
 
-        let is_of_keys = |session: &Arc<Session>| {
-            session.private
-                && state.sessions.attached(session.id).iter().all(|key| key.family() == Family::KV)
-        };
-        let (of_keys, others): (Vec<_>, Vec<_>) = state.sessions.iter().cloned().partition(is_of_keys);
-        let mut ended = Ended::default();
-        for session in &others {
-            ended.count(session, state.sessions.attached(session.id));
-        }
-        let who = Principal("cluster".into());
-        let mut entry =
-            Entry { txn: Txn::begin(state, &who), program: &**program, who: &who, removable: None };
-        entry.end(&others, Cause::SessionClosed);
-        for session in &of_keys {
-            pass_on(&mut entry.txn, session);
-        }
-        program.restored(&mut entry.txn);
-        entry.txn.commit();
-        claim::end_stakes(state, &**program, None);
-        state.compact(state.revision);
-        ended
+    /// Do what [`Action::BeginEpoch`] does, and return what has ended and the result of each operation.
+    pub fn begin_epoch(&mut self, epoch: Epoch) -> (Ended, Vec<Reply>) {
+        begin_pending(&mut self.state, &*self.program, epoch)
+    }
+}
+
+/// Continue a restored state in a new epoch, without a history. Sessions are closed, and what was handed out comes back. Keys
+/// with a ttl of their own stay for that time.
+pub(crate) fn begin_pending(state: &mut State, program: &dyn Program, epoch: Epoch) -> (Ended, Vec<Reply>) {
+    let Some(Pending { operations, .. }) = state.lineage.pending.take() else {
+        return (Ended::default(), Vec::new());
+    };
+    let epoch = epoch.min(Epoch::LAST).max(state.next_epoch());
+    state.lost.push((state.revision, epoch));
+    (state.epoch, state.revision) = (epoch, epoch.start());
+    state.history = History::after(state.revision);
+
+    let is_of_keys = |session: &Arc<Session>| {
+        session.private && state.sessions.attached(session.id).iter().all(|key| key.family() == Family::KV)
+    };
+    let (of_keys, others): (Vec<_>, Vec<_>) = state.sessions.iter().cloned().partition(is_of_keys);
+    let mut ended = Ended::default();
+    for session in &others {
+        ended.count(session, state.sessions.attached(session.id));
+    }
+    let who = Principal("cluster".into());
+    let mut entry = Entry { txn: Txn::begin(state, &who), program, who: &who, removable: None };
+    entry.end(&others, Cause::SessionClosed);
+    for session in &of_keys {
+        pass_on(&mut entry.txn, session);
+    }
+    program.restored(&mut entry.txn);
+    entry.txn.commit();
+    claim::end_stakes(state, program, None);
+    state.compact(state.revision);
+    let apply = |operation| {
+        let result = change(state, program, &who, Action::One(operation), None);
+        Reply { revision: state.revision, replayed: false, result }
+    };
+    (ended, operations.into_iter().map(apply).collect())
+}
+
+impl State {
+    fn next_epoch(&self) -> Epoch {
+        Epoch::above(self.revision.max(self.token))
     }
 }
 

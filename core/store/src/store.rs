@@ -13,6 +13,7 @@ use crate::history::History;
 use crate::idempotency::Replies;
 use crate::ids::{Family, Incarnation, Key, Revision, SessionId, Timestamp};
 use crate::level::Level;
+use crate::lineage::Lineage;
 use crate::mvcc::{Keys, Written};
 use crate::program::Program;
 use crate::record::{Change, Event, Record};
@@ -33,6 +34,7 @@ pub struct State {
     pub(crate) lost: Vec<(Revision, Epoch)>,
     /// See [`Store::incarnation`] and [`Store::incarnation_revision`].
     pub(crate) incarnation: Option<(Incarnation, Revision)>,
+    pub(crate) lineage: Lineage,
     pub(crate) settings: Settings,
     pub(crate) level: Level,
     /// The greatest fencing token ever given at level 2 and above.

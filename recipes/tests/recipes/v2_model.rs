@@ -213,6 +213,7 @@ fn a_restore_keeps_the_tree_and_gives_no_index_again() {
     let mut driver = Driver::new();
     let before = set(&mut driver, "/k", Some(1_000));
     let epoch = driver.store.next_epoch();
+    driver.store.prepare_restore(epoch, Vec::new(), Vec::new());
     driver.store.begin_epoch(epoch);
     let mut driver = Driver::from_rows(&driver.store.rows(), driver.now);
     assert_eq!(v2::find(driver.store.view(), &before.path).ok(), before.node);

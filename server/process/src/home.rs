@@ -8,6 +8,7 @@ use coracle_raft::identity::Identity;
 use coracle_raft::key::is_trace;
 use coracle_raft::node::Start;
 use coracle_raft::types::Member;
+use coracle_recipes::Recipes;
 
 use crate::join;
 use crate::start::RunError;
@@ -23,6 +24,9 @@ pub enum Home {
 
 impl Home {
     pub fn of(config: &Config) -> Self {
+        if !config.join.is_empty() {
+            coracle_raft::discard_unused_bootstrap(&config.data, || Box::new(Recipes));
+        }
         let trace = |entry: std::fs::DirEntry| is_trace(&entry.file_name());
         match Identity::read(&config.data) {
             Ok(Some(identity)) => Self::Of(identity),

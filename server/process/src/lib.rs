@@ -17,7 +17,7 @@ mod systemd;
 pub use closing::{is_asked, rescue};
 pub use coracle_host::{Config, config, telemetry};
 pub use coracle_http::{JsonBody, document as openapi};
-pub use restore::{Beginning, Refounded, Restored, recover, restore};
+pub use restore::{Beginning, Refounded, Replacement, Restored, recover, restore};
 pub use runtime::serve;
 pub use start::{RunError, Server, run};
 pub use systemd::NOTIFY_SOCKET;

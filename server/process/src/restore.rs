@@ -4,11 +4,11 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use coracle_host::config::Config;
-pub use coracle_raft::refound::Refounded;
-use coracle_raft::refound::{Founding, Source, refound};
+use coracle_raft::refound::{Amendment, Founding, Source, refound};
+pub use coracle_raft::refound::{Refounded, Replacement};
 use coracle_raft::types::Member;
 use coracle_recipes::{Recipes, counter};
-use coracle_store::{Action, Command, Epoch, Principal, Store};
+use coracle_store::{Epoch, Operation, Reply, Store};
 
 use crate::{backup, home};
 
@@ -19,6 +19,7 @@ pub struct Beginning {
     pub epoch: Option<u64>,
     /// Counters that give out ids, and how many of them to skip.
     pub advance: Vec<(String, i64)>,
+    pub replacement: Replacement,
 }
 
 /// What was made.
@@ -50,7 +51,7 @@ pub async fn restore(file: &Path, config: &Config, beginning: Beginning) -> Resu
     }
     let own = Member::new(config.name.clone(), peer.to_string(), "");
     let (founders, token) = (home::founders(config), config.cluster_token.clone());
-    let founding = Founding { own: Some(own), founders, token, epoch: None };
+    let founding = Founding { own: Some(own), founders, token, ..Founding::default() };
     make(Source::Snapshot(file), &config.data, founding, beginning).await
 }
 
@@ -74,33 +75,48 @@ async fn make(
     founding: Founding,
     beginning: Beginning,
 ) -> Result<Restored, String> {
-    let Beginning { epoch, mut advance } = beginning;
+    let Beginning { epoch, mut advance, replacement } = beginning;
     // Founders that were given them in another order come to the same rows.
     advance.sort();
-    let (mut advanced, mut set_back) = (Vec::<(String, _, _)>::new(), Vec::new());
-    let mut is_closed = false;
-    let amend = |store: &mut Store| {
-        is_closed = store.policy().is_closed();
-        set_back = counter::names(store.view(), "", None, usize::MAX);
-        advanced = advance.iter().map(|(name, by)| add(store, name, *by)).collect::<Result<_, _>>()?;
-        set_back.retain(|name| advanced.iter().all(|(other, ..)| other != name));
-        Ok(())
-    };
-    let founding = Founding { epoch: epoch.map(Epoch), ..founding };
-    let made = refound(source, data, founding, || Box::new(Recipes), amend).await;
+    let mut counters = Counters { advance, ..Counters::default() };
+    let founding = Founding { epoch: epoch.map(Epoch), replacement, ..founding };
+    let made = refound(source, data, founding, || Box::new(Recipes), &mut counters).await;
     let cluster = made.map_err(|error| error.to_string())?;
+    let Counters { advanced, set_back, is_closed, .. } = counters;
     Ok(Restored { cluster, advanced, set_back, is_closed, warning: crate::modes::close(data) })
 }
 
-fn add(store: &mut Store, given: &str, delta: i64) -> Result<(String, i64, i64), String> {
-    let is_stored = coracle_recipes::stored::object(store.view(), counter::NAME, given);
-    let name: String = if is_stored { given.into() } else { coracle_api::name::fold(given).into() };
-    let before = counter::read(store.view(), &name).value;
-    let action = Action::One(counter::add(&name, delta, None, None).encode());
-    let command =
-        Command { principal: Principal("cluster".into()), idempotency: None, guards: Vec::new(), action };
-    match coracle_app::Done::of(store.apply(store.now(), &command.encode())) {
-        Ok(_) => Ok((name, before, before + delta)),
-        Err(fault) => Err(format!("the counter {name:?} cannot be advanced: {}", fault.detail)),
+/// Advances the counters of [`Beginning`], and collects what [`Restored`] reports of the state.
+#[derive(Default)]
+struct Counters {
+    advance: Vec<(String, i64)>,
+    advanced: Vec<(String, i64, i64)>,
+    set_back: Vec<String>,
+    is_closed: bool,
+}
+
+impl Amendment for Counters {
+    fn plan(&mut self, store: &Store) -> Vec<Operation> {
+        self.is_closed = store.policy().is_closed();
+        self.set_back = counter::names(store.view(), "", None, usize::MAX);
+        let mut operations = Vec::new();
+        for (given, delta) in &self.advance {
+            let is_stored = coracle_recipes::stored::object(store.view(), counter::NAME, given);
+            let name: String = if is_stored { given.into() } else { coracle_api::name::fold(given).into() };
+            let repeated = self.advanced.iter().rfind(|(other, ..)| *other == name);
+            let before = repeated.map_or_else(|| counter::read(store.view(), &name).value, |(.., now)| *now);
+            operations.push(counter::add(&name, *delta, None, None).encode());
+            self.set_back.retain(|other| *other != name);
+            self.advanced.push((name, before, before.saturating_add(*delta)));
+        }
+        operations
+    }
+
+    fn check(&mut self, replies: Vec<Reply>) -> Result<(), String> {
+        for ((name, ..), reply) in self.advanced.iter().zip(replies) {
+            coracle_app::Done::of(reply)
+                .map_err(|fault| format!("the counter {name:?} cannot be advanced: {}", fault.detail))?;
+        }
+        Ok(())
     }
 }

@@ -7,7 +7,7 @@ use coracle_tests::node::Node;
 use coracle_tests::wait::{self, PATIENCE};
 use serde_json::{Value, json};
 
-use super::{lose, refusal, restore, result, save, text};
+use super::{founders, lose, refusal, restore, result, save, text};
 
 async fn items(node: &Node, path: &str) -> Vec<Value> {
     node.http().get(path).expect(200).await.json()["items"].as_array().unwrap().clone()
@@ -52,6 +52,7 @@ async fn what_is_stored_stays_and_what_was_held_is_free() {
     let (made, said) = result(&restore(&file, node, &[]));
     assert_eq!((&made["sessions_ended"], &made["keys_deleted"]), (&json!(3), &json!(1)));
     assert!(said.contains("locks 24h") && said.contains("2 counter(s)"), "{said}");
+    let mut epoch = None;
     for start in ["first", "second"] {
         node.restart().await;
         let (after, messages) = read(node).await;
@@ -61,7 +62,9 @@ async fn what_is_stored_stays_and_what_was_held_is_free() {
             "{messages:?}"
         );
         let status = node.status().await.unwrap();
-        assert_eq!((&status["epoch"], &status["settings"]["history_count"]), (&made["epoch"], &json!(777)));
+        assert_eq!(status["settings"]["history_count"], 777);
+        assert!(status["epoch"].as_u64() >= made["epoch"].as_u64(), "{status} {made}");
+        assert_eq!(epoch.get_or_insert(status["epoch"].clone()), &status["epoch"], "{start} start");
         node.http().get("/v1/kv/app/ann").expect(404).await;
         for nobody in ["/v1/sessions", "/v1/elections", "/v1/groups"] {
             assert_eq!(items(node, nobody).await, [] as [Value; 0], "{nobody}");
@@ -125,8 +128,7 @@ async fn three_founders_go_on_with_the_lines_that_they_had() {
     cluster.nodes[0].http().put("/v1/kv/kept", "yes").expect(201).await;
     let file = save(&cluster.nodes[1], "three.snapshot");
     let old = cluster.nodes[0].status().await.unwrap();
-    let list: Vec<_> = cluster.nodes.iter().map(|it| format!("{}={}", it.name, it.peer_address())).collect();
-    let list = list.join(",");
+    let list = founders(&cluster.nodes);
     cluster.nodes.iter_mut().for_each(lose);
 
     let said = refusal(&restore(&file, &cluster.nodes[0], &["--initial-cluster", &list]));
@@ -166,7 +168,7 @@ async fn three_founders_go_on_with_the_lines_that_they_had() {
     cluster.nodes[leader].restart().await;
     let new = cluster.nodes[leader].status().await.unwrap();
     assert_ne!(new["cluster_id"], old["cluster_id"]);
-    assert_eq!(new["epoch"].to_string(), epoch);
+    assert!(new["epoch"].as_u64().unwrap() >= epoch.parse().unwrap(), "{new}");
     cluster.converged().await;
 }
 

@@ -2,6 +2,8 @@
 
 mod founding;
 mod promises;
+mod repeated;
+mod succession;
 mod survivor;
 mod unfinished;
 
@@ -11,6 +13,7 @@ use std::process::{Output, Stdio};
 
 use coracle_tests::node::Node;
 use coracle_tests::program;
+use coracle_tests::wait::{self, PATIENCE};
 use serde_json::Value;
 
 fn coracle<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> Output {
@@ -46,6 +49,29 @@ fn restore(file: &Path, node: &Node, more: &[&str]) -> Output {
 fn lose(node: &mut Node) {
     node.kill9();
     std::fs::remove_dir_all(node.data()).unwrap();
+}
+
+/// The value of `--initial-cluster` for these nodes.
+fn founders(nodes: &[Node]) -> String {
+    nodes.iter().map(|it| format!("{}={}", it.name, it.peer_address())).collect::<Vec<_>>().join(",")
+}
+
+/// Writes a key as soon as the node's cluster has a leader.
+async fn put(node: &Node, key: &str) {
+    wait::until("a write succeeds", PATIENCE, || async {
+        let reply = node.http().put(&format!("/v1/kv/{key}"), "yes").send().await?;
+        anyhow::ensure!([200, 201].contains(&reply.status), "{reply:?}");
+        Ok(())
+    })
+    .await;
+}
+
+async fn logs(node: &Node, line: &str) {
+    wait::until(line, PATIENCE, || async {
+        anyhow::ensure!(node.said().contains(line), "{}", node.said());
+        Ok(())
+    })
+    .await;
 }
 
 fn text(path: &Path) -> &str {

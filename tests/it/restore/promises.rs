@@ -153,11 +153,6 @@ async fn nothing_is_given_twice_and_all_of_before_is_refused() {
 
     // The same file once more, when the first restored cluster is lost as well.
     lose(node);
-    wait::until("its second has passed", PATIENCE, || async {
-        anyhow::ensure!(std::time::UNIX_EPOCH.elapsed()?.as_secs() >= first["epoch"].as_u64().unwrap());
-        Ok(())
-    })
-    .await;
     result(&restore(&file, node, &["--advance-counter", "ids=200"]));
     node.restart().await;
     assert!(Given::by(http, "saved").await.is_after(&sibling));

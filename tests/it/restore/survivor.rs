@@ -42,18 +42,13 @@ async fn says_what_may_be_missing_and_keeps_the_others_out() {
 
     // One comes back with its newer log, and finds the survivor where it was.
     let back = &mut cluster.nodes[0];
-    back.start();
-    wait::until("it is turned away", PATIENCE, || async {
-        anyhow::ensure!(back.said().contains("belongs to another cluster"), "{}", back.said());
-        Ok(())
-    })
-    .await;
-    assert!(back.http().put("/v1/kv/kept", "no").send().await.is_ok_and(|reply| reply.status == 503));
+    let said = back.refuses_to_start().await;
+    assert!(said.contains("this cluster was replaced"), "{said}");
     super::lose(back);
     back.clear_arguments();
     back.add(&["--join", &url]);
     back.restart().await;
     assert_eq!(back.http().get("/v1/kv/kept").expect(200).await.text(), "yes");
-    assert_eq!(back.status().await.unwrap()["epoch"], made["epoch"]);
+    assert!(back.status().await.unwrap()["epoch"].as_u64() >= made["epoch"].as_u64());
     back.http().put("/v1/kv/kept", "no").header("If-Held", &guard).refused(410, "epoch_changed").await;
 }

@@ -56,6 +56,14 @@ pub async fn first(node: &Inner) {
     }
 }
 
+/// The time that a majority of the voters' wall clocks has reached; `None` if no majority answers. Unlike log time, it does
+/// not depend on the entries before.
+pub async fn wall_of_majority(node: &Inner) -> Option<Timestamp> {
+    let clocks = look(node, &membership(node), true).await?;
+    let ahead = reached_by_majority(clocks.into_values().collect())?;
+    Some(Timestamp(node.shared.clock.stamp().0.saturating_add_signed(ahead)))
+}
+
 fn membership(node: &Inner) -> Arc<StoredMembership> {
     node.raft.server_metrics().borrow_watched().membership_config.clone()
 }

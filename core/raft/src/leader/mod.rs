@@ -5,6 +5,7 @@ mod behind;
 mod checkpoints;
 pub mod clocks;
 pub mod deadlines;
+pub mod epoch;
 mod expiry;
 mod handover;
 mod hashes;

@@ -15,6 +15,7 @@ use crate::forward::{Answer, Ask, Failure, Request};
 use crate::inner::Inner;
 use crate::key::PublicKey;
 use crate::peers::FOUNDED_AGAIN;
+use crate::succession::Successor;
 use crate::types::NodeId;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -43,6 +44,9 @@ pub struct News {
     /// Where that one has found the member that it asks.
     #[n(5)]
     pub found: Option<String>,
+    /// A cluster that replaces this one, while the sender decides about it or stops for it.
+    #[n(6)]
+    pub successor: Option<Successor>,
 }
 
 impl Inner {
@@ -52,7 +56,7 @@ impl Inner {
         self.news()
     }
 
-    fn hear(&self, news: News) {
+    pub fn hear(&self, news: News) {
         let known = self.founders();
         let differs =
             |theirs: &(NodeId, PublicKey)| known.iter().any(|ours| ours.0 == theirs.0 && ours.1 != theirs.1);
@@ -62,6 +66,9 @@ impl Inner {
                 self.shared.fail(FOUNDED_AGAIN);
             }
             return;
+        }
+        if let Some(successor) = news.successor {
+            self.peers_seen.succession.met_successor(successor);
         }
         self.peers_seen.accept(news.from);
         if let Some(at) = news.found {
@@ -110,6 +117,7 @@ impl Inner {
             is_led: self.leader().is_some(),
             from: self.id,
             found: None,
+            successor: self.peers_seen.succession.found(),
         }
     }
 }

@@ -16,7 +16,7 @@ use super::address::Address;
 use super::handshake::{Connector, Declined};
 use super::hello::{Class, Hello, Opening};
 use super::keyring::Keyring;
-use super::reject::Reject;
+use super::reject::{FALLBACK, Reject};
 use super::service::Local;
 use super::twin;
 use super::welcome::again;
@@ -193,7 +193,10 @@ impl Dial {
             stream.write_all(&out).await?;
             stream.flush().await?;
             let closed = || io::Error::new(io::ErrorKind::ConnectionAborted, "closed without a greeting");
-            let frame = reader.next().await?.ok_or_else(closed)?;
+            let mut frame = reader.next().await?.ok_or_else(closed)?;
+            if frame.kind == Kind::Reject && frame.id == FALLBACK {
+                frame = reader.next().await?.ok_or_else(closed)?;
+            }
             if frame.kind == Kind::Again {
                 continue;
             }

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::BufMut;
-use coracle_store::Level;
+use coracle_store::{Epoch, Level};
 
 use super::reject::Reject;
 use super::wire::{Frame, Kind, put_frame};
@@ -12,13 +12,18 @@ use crate::types::{NodeId, Vote};
 
 /// Version of the peer protocol this build speaks. A peer may speak an older one, never a newer one: the newer
 /// side of a pair adapts. Version 2 is spoken from level 2 of the log on, so that no build meets it that would not know what
-/// its entries mean ([`version`]).
-pub const PROTOCOL: u16 = 2;
+/// its entries mean ([`version`]). Version 3 adds the epoch to the greeting, and only a restored cluster at level 7 speaks it.
+pub const PROTOCOL: u16 = 3;
+const WITH_EPOCH: u16 = 3;
 
-/// What a node speaks whose log is at this level.
+/// What a node speaks whose log is at this level, and that greets with this epoch.
 #[must_use]
-pub fn version(level: Level) -> u16 {
-    if level < Level::TWO { 1 } else { PROTOCOL }
+pub fn version(level: Level, epoch: Option<Epoch>) -> u16 {
+    match epoch {
+        Some(_) => WITH_EPOCH,
+        None if level < Level::TWO => 1,
+        None => 2,
+    }
 }
 
 /// First bytes of every connection.
@@ -74,6 +79,8 @@ pub struct Greeting {
     pub vote: Vote,
     /// A random number of this process, never 0.
     pub process: u64,
+    /// Of a restored cluster, once it has begun. Two restores with the same arguments differ only in this.
+    pub epoch: Option<Epoch>,
 }
 
 /// A greeting on a connection.
@@ -91,12 +98,14 @@ pub struct Hello {
     pub vote: Vote,
     /// The process that greets. 0: an older build, or somebody who only asks who lives here.
     pub process: u64,
+    /// See [`Greeting::epoch`].
+    pub epoch: Option<Epoch>,
 }
 
 impl Hello {
     pub(super) fn new(greeting: Greeting, to: NodeId, class: Class) -> Self {
-        let Greeting { version, cluster, id, last_log, vote, process } = greeting;
-        Self { version, cluster, from: id, to, class, last_log, vote, process }
+        let Greeting { version, cluster, id, last_log, vote, process, epoch } = greeting;
+        Self { version, cluster, from: id, to, class, last_log, vote, process, epoch }
     }
 
     pub(super) fn put(&self, out: &mut Vec<u8>) {
@@ -109,6 +118,9 @@ impl Hello {
             out.put_u8(self.class.code());
             out.put_u64_le(self.last_log);
             codec::put_vote(out, &self.vote);
+            if self.version >= WITH_EPOCH {
+                out.put_u64_le(self.epoch.map_or(0, |epoch| epoch.0));
+            }
         };
         // Older builds write 0 as the id of this frame and do not read it.
         put_frame(out, Kind::Hello, self.process, put).expect("small");
@@ -136,6 +148,11 @@ impl Hello {
             last_log: input.u64()?,
             vote: codec::vote(&mut input)?,
             process,
+            epoch: if version >= WITH_EPOCH {
+                Some(Epoch(input.u64()?)).filter(|epoch| epoch.0 > 0)
+            } else {
+                None
+            },
         };
         input.end()?;
         Ok(Ok(hello))
@@ -143,7 +160,8 @@ impl Hello {
 
     /// All that can be judged without knowing the history of the peer.
     pub(super) fn check(&self, us: &Greeting) -> Result<(), Reject> {
-        if self.cluster != us.cluster {
+        if self.cluster != us.cluster || self.epoch.zip(us.epoch).is_some_and(|(theirs, ours)| theirs != ours)
+        {
             return Err(Reject::ForeignCluster { theirs: us.cluster, founders: None });
         }
         if self.to != us.id {
@@ -200,8 +218,8 @@ mod tests {
     }
 
     prop_compose! {
-        fn hello()(cluster: u128, from: u64, to: u64, class in class(), last_log: u64, vote in vote(), process: u64) -> Hello {
-            Hello { version: PROTOCOL, cluster, from, to, class, last_log, vote, process }
+        fn hello()(cluster: u128, from: u64, to: u64, class in class(), last_log: u64, vote in vote(), process: u64, epoch in prop::option::of(1..u64::MAX)) -> Hello {
+            Hello { version: PROTOCOL, cluster, from, to, class, last_log, vote, process, epoch: epoch.map(Epoch) }
         }
     }
 
@@ -226,7 +244,7 @@ mod tests {
     #[test]
     fn a_newer_version_is_rejected_without_reading_on() {
         let mut body = MAGIC.to_vec();
-        body.extend_from_slice(&[3, 0, 99]);
+        body.extend_from_slice(&[4, 0, 99]);
         assert_eq!(Hello::read(0, &body).unwrap(), Err(Reject::NewerProtocol { speaks: PROTOCOL }));
     }
 }

@@ -3,11 +3,17 @@
 use std::fmt;
 
 use bytes::BufMut;
+use coracle_store::Epoch;
 
 use super::hello::PROTOCOL;
+use super::restored::{Relation, Restored};
 use super::wire::{Kind, put_frame};
 use crate::codec::{Input, Malformed};
 use crate::types::NodeId;
+
+/// The frame id of a reason that is only for older builds. They ignore the id and read no further; the real reason is in the
+/// next frame.
+pub(super) const FALLBACK: u64 = 1;
 
 /// Why a peer will not talk to us: final, until somebody changes something. `Display` speaks to the one who is refused;
 /// "it" is who refuses.
@@ -25,6 +31,8 @@ pub enum Reject {
     NewerProtocol { speaks: u16 },
     /// Another process of this member answers at this address. Told only to who has told its number.
     Twin { at: String },
+    /// It belongs to another cluster, which was restored or recovered and may replace ours.
+    Restored(Box<Restored>),
 }
 
 impl fmt::Display for Reject {
@@ -33,6 +41,7 @@ impl fmt::Display for Reject {
             Self::ForeignCluster { theirs, .. } => {
                 write!(f, "it belongs to another cluster cluster={theirs:032x}")
             }
+            Self::Restored(it) => write!(f, "it belongs to another cluster, which was restored or recovered cluster={:032x}", it.cluster),
             Self::WrongNode { theirs } => write!(f, "another node answers at this address node={theirs}"),
             Self::Removed => f.write_str("this node was removed from the cluster; start it with an empty data directory and --join to come back as a new one"),
             Self::RolledBack { seen } => write!(
@@ -52,6 +61,13 @@ impl fmt::Display for Reject {
 
 impl Reject {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
+        if let Self::Restored(restored) = self {
+            restored.for_older_builds().put_as(FALLBACK, out);
+        }
+        self.put_as(0, out);
+    }
+
+    fn put_as(&self, id: u64, out: &mut Vec<u8>) {
         let put = |out: &mut Vec<u8>| match self {
             Self::ForeignCluster { theirs, founders: None } => {
                 out.put_u8(1);
@@ -79,8 +95,16 @@ impl Reject {
                 out.put_u128_le(*theirs);
                 put_text(out, founders);
             }
+            Self::Restored(restored) => {
+                out.put_u8(8);
+                out.put_u128_le(restored.cluster);
+                out.put_u128_le(restored.root);
+                out.put_u64_le(restored.epoch.map_or(0, |epoch| epoch.0));
+                out.put_u8(restored.relation as u8);
+                put_text(out, &restored.founders);
+            }
         };
-        put_frame(out, Kind::Reject, 0, put).expect("small");
+        put_frame(out, Kind::Reject, id, put).expect("small");
     }
 
     pub(super) fn read(body: &[u8]) -> Result<Self, Malformed> {
@@ -93,6 +117,18 @@ impl Reject {
             5 => Self::NewerProtocol { speaks: u16::from_le_bytes([input.u8()?, input.u8()?]) },
             6 => Self::Twin { at: text(&mut input)? },
             7 => Self::ForeignCluster { theirs: input.u128()?, founders: Some(text(&mut input)?) },
+            8 => Self::Restored(Box::new(Restored {
+                cluster: input.u128()?,
+                root: input.u128()?,
+                epoch: Some(Epoch(input.u64()?)).filter(|epoch| epoch.0 > 0),
+                relation: match input.u8()? {
+                    0 => Relation::Unknown,
+                    1 => Relation::Predecessor,
+                    2 => Relation::Replaced,
+                    _ => return Err(Malformed("relation of two clusters")),
+                },
+                founders: text(&mut input)?,
+            })),
             _ => return Err(Malformed("reason to reject")),
         };
         input.end()?;

@@ -13,6 +13,7 @@ use openraft::raft::{
 use super::hello::{Greeting, Hello};
 use super::out::ReplySender;
 use super::reject::Reject;
+use super::restored::Restored;
 use super::snapshot::Incoming;
 use crate::timing::Timing;
 use crate::types::{NodeId, SnapshotMeta, Types, Vote};
@@ -34,6 +35,11 @@ pub trait Local: Send + Sync + 'static {
 
     /// A member of another cluster looks for one of its own here.
     fn sought(&self, by: &Hello, from: IpAddr);
+
+    /// What to answer a node of another cluster, if this cluster was restored or recovered.
+    fn restored(&self, _peer: &Hello) -> Option<Restored> {
+        None
+    }
 
     /// Judge a peer that dialled us or answered our dial. Cluster, addressee and protocol are already checked;
     /// left to judge: is it removed, is its data older than what we have seen from it? The greeting may be older

@@ -80,6 +80,9 @@ impl Welcome {
         match hello.check(&self.local().greeting()) {
             Err(Reject::ForeignCluster { theirs, .. }) if hello.process != 0 => {
                 self.local().sought(&hello, address.ip());
+                if let Some(restored) = self.local().restored(&hello) {
+                    return Ok(Err(Reject::Restored(Box::new(restored))));
+                }
                 let founders = Some(self.local().founders());
                 return Ok(Err(Reject::ForeignCluster { theirs, founders }));
             }

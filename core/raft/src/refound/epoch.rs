@@ -1,4 +1,4 @@
-//! Which epoch a new cluster begins with: the second of its restore, so that none is begun twice.
+//! The time of a restore: checks of `--epoch` and of the clock, on which the epoch of the new cluster depends.
 
 use coracle_store::{Epoch, Timestamp};
 
@@ -46,7 +46,12 @@ pub(super) fn choose(
     }
 }
 
-fn next_second(time: Timestamp) -> Epoch {
+/// The earliest second that a correct clock can show when the new cluster starts. All initial members get the same result.
+pub(super) fn earliest(nominal: Epoch, is_given: bool) -> Epoch {
+    Epoch(nominal.0.saturating_sub(SKEW + if is_given { GOOD_FOR } else { 0 }))
+}
+
+pub(super) fn next_second(time: Timestamp) -> Epoch {
     Epoch(time.0 / 1000 + 1)
 }
 

@@ -234,9 +234,9 @@ async fn what_one_member_holds_becomes_a_cluster_of_one() {
     cluster.stop_all().await;
     let data = TempDir::new().unwrap();
     let source = Source::Directory(cluster.data[2].path());
-    let made = refound(source, data.path(), Founding::default(), program, |_| Ok(())).await.unwrap();
+    let made = refound(source, data.path(), Founding::default(), program, &mut ()).await.unwrap();
     assert_eq!((made.revision, made.name.as_str()), (before.revision, "n3"));
-    let again = refound(source, data.path(), Founding::default(), program, |_| Ok(())).await;
+    let again = refound(source, data.path(), Founding::default(), program, &mut ()).await;
     assert!(again.unwrap_err().to_string().contains("not empty"));
     let member = cluster.members[2].clone();
     let start = || Start::Found { members: vec![member.clone()], token: "test".into() };

@@ -147,6 +147,7 @@ impl Judge<'_> {
             | Action::Advance
             | Action::Raise(_)
             | Action::SetIncarnation(_)
+            | Action::BeginEpoch(_)
             | Action::TakeBack(_)
             | Action::Proven(..) => self.need(Need::everything()),
         }

@@ -26,7 +26,7 @@ fn the_first_incarnation_stays_until_a_restore() {
     let mut store = loader.finish().unwrap();
     assert_eq!((store.incarnation(), store.incarnation_revision()), (Some(Incarnation(7)), Some(revision)));
 
-    store.begin_epoch(store.next_epoch());
+    store.prepare_restore(store.next_epoch(), Vec::new(), Vec::new());
     assert_eq!(store.incarnation(), None);
     set(&mut store, 9);
     assert_eq!(store.incarnation(), Some(Incarnation(9)));

@@ -10,6 +10,7 @@ mod incarnation;
 mod model;
 mod properties;
 mod replies;
+mod restore;
 mod runs;
 mod script;
 mod traces;

@@ -91,7 +91,9 @@ impl Model {
             who: command.principal.clone(),
         };
         let outcome = match &command.action {
-            Action::Noop | Action::Raise(_) | Action::SetIncarnation(_) => Outcome::None,
+            Action::Noop | Action::Raise(_) | Action::SetIncarnation(_) | Action::BeginEpoch(_) => {
+                Outcome::None
+            }
             Action::Claim(_) => unreachable!("claims have their model where the recipes are"),
             Action::Etcd(_) | Action::Access(_) | Action::TakeBack(_) | Action::Proven(..) => {
                 unreachable!("they have models of their own")

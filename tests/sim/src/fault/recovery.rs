@@ -6,10 +6,11 @@ use std::path::Path;
 use std::rc::Rc;
 
 use coracle_raft::checkpoint::{Checkpoint, Options};
-use coracle_raft::refound::{Founding, Refounded, Source, refound};
+use coracle_raft::refound::{Amendment, Founding, Refounded, Source, refound};
 use coracle_recipes::{Operation, Recipes, counter, fence, queue, topic};
 use coracle_store::{
-    Action, Cause, Command, Event, Family, Key, Level, Loader, Millis, Principal, Record, Selection, Store,
+    Action, Cause, Command, Event, Family, Key, Level, Loader, Millis, Principal, Record, Reply, Row,
+    Selection, Store,
 };
 
 use super::{Blow, tell};
@@ -41,24 +42,42 @@ pub async fn recovery(blow: &Blow) {
     process.kill();
 }
 
-/// What a node would start with.
+/// What a node would serve, once its first leader has begun the epoch.
 async fn recover() -> Result<(Refounded, Store), String> {
-    let (source, data, mut rows) = (Source::Directory(Path::new(DATA)), Path::new(NEW), Vec::new());
-    let see = |store: &mut Store| {
-        rows = store.rows();
-        Ok(())
-    };
-    let made = refound(source, data, Founding::default(), || Box::new(Recipes), see).await;
+    let (source, data, mut see) = (Source::Directory(Path::new(DATA)), Path::new(NEW), Rows::default());
+    let made = refound(source, data, Founding::default(), || Box::new(Recipes), &mut see).await;
     let made = made.map_err(|error| error.to_string())?;
     let mut loader = Loader::new(Box::new(Recipes));
     let opened = Checkpoint::open(&data.join("state"), Options::default());
     let read = opened.and_then(|(it, _)| it.load(|table, key, value| loader.row(table, key, value)));
     read.map_err(|error| error.to_string())?;
-    let store = loader.finish().map_err(|error| error.to_string())?;
-    if store.rows() == rows {
-        Ok((made, store))
-    } else {
-        Err("its disk has other rows than were made".into())
+    let mut store = loader.finish().map_err(|error| error.to_string())?;
+    if Rows::of(&store) != see.0 {
+        return Err("its disk has other rows than were made".into());
+    }
+    let (principal, action) = (Principal("cluster".into()), Action::BeginEpoch(made.epoch));
+    store.apply(store.now(), &Command { principal, idempotency: None, guards: Vec::new(), action }.encode());
+    Ok((made, store))
+}
+
+/// The rows of the source, except for the head, which a restore changes.
+#[derive(Default)]
+struct Rows(Vec<Row>);
+
+impl Rows {
+    fn of(store: &Store) -> Vec<Row> {
+        store.rows().split_off(1)
+    }
+}
+
+impl Amendment for Rows {
+    fn plan(&mut self, store: &Store) -> Vec<coracle_store::Operation> {
+        self.0 = Self::of(store);
+        Vec::new()
+    }
+
+    fn check(&mut self, _: Vec<Reply>) -> Result<(), String> {
+        Ok(())
     }
 }
 

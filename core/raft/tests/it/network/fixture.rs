@@ -82,7 +82,15 @@ impl Local for Myself {
     fn greeting(&self) -> Greeting {
         let last_log = self.last_log.fetch_add(self.grows.load(Ordering::SeqCst), Ordering::SeqCst);
         let process = self.process.load(Ordering::SeqCst);
-        Greeting { version: 1, cluster: self.cluster, id: self.id, last_log, vote: Vote::new(1, 1), process }
+        Greeting {
+            version: 1,
+            cluster: self.cluster,
+            id: self.id,
+            last_log,
+            vote: Vote::new(1, 1),
+            process,
+            epoch: None,
+        }
     }
 
     fn founders(&self) -> String {

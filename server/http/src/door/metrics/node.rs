@@ -16,6 +16,11 @@ pub fn consensus(page: &mut Page, status: &Status, figures: &Figures) {
     page.flag("server_has_leader", "Whether a leader is known", status.leader.is_some());
     page.flag("is_leader", "Whether this node leads", status.leader == Some(status.id));
     page.counter("leader_changes", "Times that a leader was found or lost", figures.leader_changes);
+    page.counter(
+        "restore_conflicts",
+        "Connection attempts between a restored cluster and the cluster that it replaces",
+        figures.restore_conflicts,
+    );
     page.flag("diverged", "Whether a replica has another state hash", status.diverged);
     page.gauge("feature_level", "Level of the rules that are in force", figures.level.0);
     page.gauge("raft_term", "Term of this node", status.term);

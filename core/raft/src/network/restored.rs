@@ -1,0 +1,56 @@
+//! How a restored cluster describes itself to a node of another cluster that dials it (ADR 0033).
+
+use coracle_store::{Epoch, Store};
+
+use super::reject::Reject;
+
+/// The details of [`Reject::Restored`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Restored {
+    pub cluster: u128,
+    /// The oldest cluster that it replaces; its own id if there is none.
+    pub root: u128,
+    /// `None` until its first leader has begun the epoch.
+    pub epoch: Option<Epoch>,
+    pub relation: Relation,
+    /// As in [`Reject::ForeignCluster`].
+    pub founders: String,
+}
+
+/// Whether the cluster of the dialing node is a predecessor of the restored one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Relation {
+    Unknown = 0,
+    Predecessor = 1,
+    /// A predecessor that the operator has declared to be replaced.
+    Replaced = 2,
+}
+
+/// The oldest cluster in the lineage of `cluster`, whose state is `store`.
+pub fn root(store: &Store, cluster: u128) -> u128 {
+    store.predecessors().first().map_or(cluster, coracle_store::Predecessor::cluster)
+}
+
+impl Restored {
+    /// Whether it succeeds the dialing node's cluster, which has this root and epoch. It also succeeds an earlier restore of
+    /// the same lineage, which it cannot know about.
+    #[must_use]
+    pub fn succeeds(&self, root: u128, epoch: Option<Epoch>) -> bool {
+        self.relation != Relation::Unknown || (self.root == root && epoch.is_some() && self.epoch > epoch)
+    }
+
+    /// The closest reason that releases 0.1.0 and 0.1.1 understand.
+    pub(super) fn for_older_builds(&self) -> Reject {
+        let founders = match self.relation {
+            // They stop for it, and advise an empty directory and --join.
+            Relation::Replaced => return Reject::Removed,
+            // They log "--initial-cluster is {founders} there and … here", if it contains a comma.
+            Relation::Predecessor => format!(
+                "not the cause (that cluster was restored from a backup of this one, so stop one of the two): it is {}",
+                self.founders
+            ),
+            Relation::Unknown => self.founders.clone(),
+        };
+        Reject::ForeignCluster { theirs: self.cluster, founders: Some(founders) }
+    }
+}

@@ -1,0 +1,249 @@
+//! Stopping a cluster that a restore or recovery has replaced (ADR 0033).
+//!
+//! The successor is passive: it never dials the old members, and only answers those that dial it as one of their own. An old
+//! member that gets this answer, or hears of it from another member, decides:
+//!
+//! - If the operator declared the replacement, the member stops.
+//! - Otherwise the successor may be a trial. The member stops only if its own cluster does not serve.
+//!
+//! Both decisions are durable. A starting node takes no part in consensus until it has tried each member once.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use minicbor::bytes::ByteArray;
+use minicbor::{Decode, Encode};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::forward::{Answer, Ask, Request};
+use crate::inner::Inner;
+use crate::network::Seldom;
+use crate::node::{Circumstance, StartError};
+use crate::{files, opening, world};
+
+/// No node starts on a directory with this file. It holds the reason.
+pub const REPLACED: &str = "REPLACED";
+/// The ids of the undeclared successors that were met while this cluster served, one per line.
+pub const TRIALS: &str = "TRIALS";
+
+/// How long a member may take to answer, when a node starts or stops.
+const ROUND: Duration = Duration::from_secs(1);
+/// How long a running cluster has to show that it serves: several elections.
+const ELECTIONS: Duration = Duration::from_secs(10);
+
+/// A cluster that was created from the data of this one.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Successor {
+    #[n(0)]
+    cluster: ByteArray<16>,
+    #[n(1)]
+    is_declared: bool,
+    /// The member at whose address it answered, for messages.
+    #[n(2)]
+    member: String,
+}
+
+impl Successor {
+    pub fn new(cluster: u128, is_declared: bool, member: String) -> Self {
+        Self { cluster: cluster.to_be_bytes().into(), is_declared, member }
+    }
+
+    fn cluster(&self) -> u128 {
+        u128::from_be_bytes(*self.cluster)
+    }
+}
+
+/// What this node knows of predecessors and successors of its cluster.
+pub struct Succession {
+    data: PathBuf,
+    /// Whether this node may take part in consensus.
+    is_cleared: watch::Sender<bool>,
+    /// The successor that [`run`] has to decide about, or that this node stops for.
+    found: watch::Sender<Option<Successor>>,
+    trials: Mutex<BTreeSet<u128>>,
+    conflicts: AtomicU64,
+    logged: Seldom<u128>,
+}
+
+impl Succession {
+    pub fn new(data: PathBuf) -> Self {
+        let trials = files::read_text(&*files::current(), &data.join(TRIALS)).unwrap_or_default();
+        let trials = trials.lines().filter_map(|line| u128::from_str_radix(line, 16).ok()).collect();
+        Self {
+            data,
+            is_cleared: watch::Sender::new(false),
+            found: watch::Sender::new(None),
+            trials: Mutex::new(trials),
+            conflicts: AtomicU64::new(0),
+            logged: Seldom::default(),
+        }
+    }
+
+    pub fn is_cleared(&self) -> bool {
+        *self.is_cleared.borrow()
+    }
+
+    /// Never resolves on a node that stops for a successor.
+    pub async fn cleared(&self) {
+        let _ = self.is_cleared.subscribe().wait_for(|is_cleared| *is_cleared).await;
+    }
+
+    /// To pass on to the other members.
+    pub fn found(&self) -> Option<Successor> {
+        self.found.borrow().clone()
+    }
+
+    /// Connection attempts between this node and a predecessor or successor of its cluster.
+    pub fn conflicts(&self) -> u64 {
+        self.conflicts.load(Ordering::Relaxed)
+    }
+
+    /// This node has dialed a successor, or another member has.
+    pub fn met_successor(&self, successor: Successor) {
+        self.conflicts.fetch_add(1, Ordering::Relaxed);
+        let cluster = successor.cluster();
+        if successor.is_declared || !self.trials().contains(&cluster) {
+            self.found.send_if_modified(|found| {
+                let is_new = found.as_ref().is_none_or(|found| successor.is_declared && !found.is_declared);
+                if is_new {
+                    *found = Some(successor);
+                }
+                is_new
+            });
+        } else if self.logged.is_news(cluster) {
+            tracing::error!(
+                other = format_args!("{cluster:032x}"),
+                "two clusters run on the same data: a cluster restored from a backup of this one answers as {}. This cluster was serving, so it continues. Stop one of the two",
+                successor.member
+            );
+        }
+    }
+
+    /// A member of a cluster that this one replaces has dialed this node.
+    pub fn met_predecessor(&self, cluster: u128, member: u64) {
+        self.conflicts.fetch_add(1, Ordering::Relaxed);
+        if self.logged.is_news(cluster) {
+            tracing::error!(
+                other = format_args!("{cluster:032x}"),
+                member,
+                "a member of the cluster that this one replaces is running, and was rejected. If it does not stop by itself, stop it: the old members can form a second cluster"
+            );
+        }
+    }
+
+    fn trials(&self) -> MutexGuard<'_, BTreeSet<u128>> {
+        self.trials.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Never stop for this successor, also after a restart, when it is no longer known that this cluster served.
+    async fn ignore(&self, successor: &Successor) {
+        let text = {
+            let mut trials = self.trials();
+            trials.insert(successor.cluster());
+            trials.iter().fold(String::new(), |text, id| text + &format!("{id:032x}\n"))
+        };
+        self.found.send_if_modified(|found| found.take_if(|found| found == successor).is_some());
+        self.write(TRIALS, text).await;
+    }
+
+    async fn write(&self, file: &'static str, text: String) {
+        let data = self.data.clone();
+        let written = world::spawn_blocking(move || opening::put(&data, file, text.as_bytes())).await;
+        if let Err(error) = written.map_err(io::Error::other).flatten() {
+            tracing::error!(%error, file, "cannot write to the data directory");
+        }
+    }
+}
+
+/// Fails for a directory whose cluster is known to be replaced.
+pub fn check_not_replaced(data: &Path) -> Result<(), StartError> {
+    let path = data.join(REPLACED);
+    match files::read_text(&*files::current(), &path) {
+        Ok(cause) => Err(StartError::Refused(with_advice(cause.trim(), data))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(StartError::Data(format!("cannot read {}: {error}", path.display()))),
+    }
+}
+
+fn with_advice(cause: &str, data: &Path) -> String {
+    format!(
+        "{cause}. This node stays stopped, so that there are not two clusters. Its data directory may hold writes that the new cluster lacks. To join the new cluster, move the directory aside, and start with an empty one and --join. If the replacement was a mistake, stop all members of the new cluster, delete {} on each old member, and start the old members again",
+        data.join(REPLACED).display()
+    )
+}
+
+/// Clear the node for consensus, then decide about each successor that it meets.
+pub async fn run(node: Arc<Inner>) {
+    let succession = &node.peers_seen.succession;
+    // The address book has only the members of the directory's first day so far.
+    let membership = node.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
+    let Ok(membership) = membership else { return };
+    for (id, member) in membership.membership().nodes().filter(|(id, _)| **id != node.id) {
+        node.peers.learn(*id, member);
+    }
+    let has_leader = exchange_news(&node, true).await;
+    if let Some(successor) = succession.found().filter(|found| found.is_declared || !has_leader) {
+        return stop(&node, &successor).await;
+    }
+    succession.is_cleared.send_replace(true);
+
+    let mut found = succession.found.subscribe();
+    while node.check_running().is_ok() {
+        let Some(successor) = found.wait_for(Option::is_some).await.ok().and_then(|it| it.clone()) else {
+            return;
+        };
+        if successor.is_declared {
+            return stop(&node, &successor).await;
+        }
+        match node.read_barrier(Instant::now() + node.timing.scale(ELECTIONS)).await {
+            Ok(()) | Err(Circumstance::Behind) => succession.ignore(&successor).await,
+            Err(Circumstance::NoLeader) if node.check_running().is_ok() => {
+                return stop(&node, &successor).await;
+            }
+            Err(_) => sleep(ROUND).await,
+        }
+    }
+}
+
+/// Try each member once, or only `until_leader` is reported. True if a member has a leader.
+async fn exchange_news(node: &Inner, until_leader: bool) -> bool {
+    let request = &Request::Ask(Ask::News(node.news()));
+    let deadline = Instant::now() + node.timing.with_round_trips(ROUND, 8);
+    let mut answers: FuturesUnordered<_> =
+        node.peers.ids().into_iter().map(|peer| node.ask(peer, request, deadline)).collect();
+    let mut has_leader = false;
+    while let Some(answer) = answers.next().await {
+        if let Ok(Answer::News(news)) = answer {
+            has_leader |= news.is_led;
+            node.hear(news);
+        }
+        if has_leader && until_leader {
+            break;
+        }
+    }
+    has_leader
+}
+
+async fn stop(node: &Inner, successor: &Successor) {
+    let succession = &node.peers_seen.succession;
+    succession.is_cleared.send_replace(false);
+    node.shared.stop();
+    if let Some(reason) = node.peers_seen.cannot_bootstrap(&successor.member) {
+        return node.shared.fail(&reason);
+    }
+    let cause = format!(
+        "this cluster was replaced: {} now belongs to cluster {:032x}, which `coracle recover` or `coracle snapshot restore` created from this cluster's data",
+        successor.member,
+        successor.cluster()
+    );
+    // The others may not reach the successor, and may be a majority without this node.
+    tokio::join!(succession.write(REPLACED, format!("{cause}\n")), exchange_news(node, false));
+    node.shared.fail(&with_advice(&cause, &succession.data));
+}

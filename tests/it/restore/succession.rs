@@ -1,0 +1,173 @@
+//! Members of a replaced cluster stop when they meet its successor, and a trial stops nothing.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use coracle_tests::cluster::Cluster;
+use coracle_tests::node::Node;
+use coracle_tests::program::Release;
+use coracle_tests::wait::{self, PATIENCE};
+
+use super::{coracle, founders, logs, lose, put, restore, result, save, text};
+
+const REPLACED: &str = "this cluster was replaced";
+
+/// Replaces the directory of a stopped node with a recovered one, and starts that. Returns the command's warnings.
+async fn recover(node: &mut Node, extension: &str, more: &[&str]) -> String {
+    let old = node.data().with_extension(extension);
+    fs::rename(node.data(), &old).unwrap();
+    let line = ["recover", "--from", text(&old), "--data", text(node.data())];
+    let (_, said) = result(&coracle(line.iter().chain(more)));
+    node.clear_arguments();
+    node.restart().await;
+    said
+}
+
+async fn started_with_a_key(mut cluster: Cluster) -> Cluster {
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.ready().await;
+    put(&cluster.nodes[0], "kept").await;
+    cluster.converged().await;
+    cluster
+}
+
+async fn stops_as_replaced(node: &mut Node) {
+    assert!(!node.ended(PATIENCE).await.success());
+    assert!(node.said().contains(REPLACED), "{}", node.said());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lost_majority_stops_for_good_after_repeated_recoveries() {
+    let mut cluster = started_with_a_key(Cluster::prepare(3)).await;
+    cluster.nodes.iter_mut().for_each(Node::kill9);
+    let [old @ .., survivor] = &mut cluster.nodes[..] else { unreachable!() };
+    let said = recover(survivor, "first", &[]).await;
+    assert!(said.contains("disable n1 and n2") && said.contains("a majority by themselves"), "{said}");
+    survivor.kill9();
+    recover(survivor, "second", &[]).await;
+
+    old.iter_mut().for_each(Node::start);
+    let deadline = Instant::now() + PATIENCE;
+    while old.iter_mut().any(Node::runs) && Instant::now() < deadline {
+        for node in &*old {
+            let reply = node.http().post("/v1/locks/deploy/acquire?ttl=1m", "").send().await;
+            assert!(!reply.is_ok_and(|reply| reply.status == 200), "{} granted the lock", node.name);
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    for node in &mut *old {
+        stops_as_replaced(node).await;
+    }
+    logs(survivor, "a member of the cluster that this one replaces is running").await;
+    put(survivor, "new").await;
+
+    survivor.kill9();
+    for node in &mut *old {
+        let (said, marker) = (node.refuses_to_start().await, node.data().join("REPLACED"));
+        assert!(said.contains(REPLACED) && said.contains(text(&marker)), "{said}");
+        // The recovery was a mistake.
+        fs::remove_file(marker).unwrap();
+        node.start();
+    }
+    put(&old[0], "undone").await;
+    old[0].http().get("/v1/kv/kept").expect(200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_serving_majority_stops_when_one_member_meets_the_successor() {
+    let mut cluster = started_with_a_key(Cluster::prepare(3)).await;
+    let survivor = &mut cluster.nodes[2];
+    survivor.kill9();
+    survivor.move_to("127.0.0.1");
+    recover(survivor, "old", &[]).await;
+    put(&cluster.nodes[0], "nobody-dials-the-new-address").await;
+
+    // Only n1 is given the new address.
+    let list = founders(&cluster.nodes);
+    let informed = &mut cluster.nodes[0];
+    informed.kill9();
+    informed.clear_arguments();
+    informed.add(&["--initial-cluster", &list]);
+    informed.start();
+    for node in &mut cluster.nodes[..2] {
+        stops_as_replaced(node).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_that_was_down_during_a_restore_stops() {
+    let mut cluster = started_with_a_key(Cluster::prepare(3)).await;
+    let file = save(&cluster.nodes[0], "real.snapshot");
+    cluster.nodes.iter_mut().for_each(Node::kill9);
+    let [old @ .., new] = &mut cluster.nodes[..] else { unreachable!() };
+    // The member at the old address only joins the restored cluster.
+    let mut first = Node::new("first", file.parent().unwrap());
+    let (_, said) = result(&restore(&file, &first, &[]));
+    assert!(said.contains("disable the old members"), "{said}");
+    first.restart().await;
+    lose(new);
+    new.clear_arguments();
+    new.add(&["--join", &first.url()]);
+    new.restart().await;
+
+    old.iter_mut().for_each(Node::start);
+    for node in old {
+        stops_as_replaced(node).await;
+    }
+    put(new, "new").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trial_at_the_address_of_a_stopped_member_does_not_stop_a_live_cluster() {
+    let mut cluster = started_with_a_key(Cluster::prepare(3)).await;
+    let file = save(&cluster.nodes[0], "trial.snapshot");
+    let [live @ .., trial] = &mut cluster.nodes[..] else { unreachable!() };
+    trial.kill9();
+    recover(trial, "old", &["--trial"]).await;
+    for node in &*live {
+        logs(node, "it was created by a restore or recovery").await;
+    }
+
+    lose(trial);
+    result(&restore(&file, trial, &[]));
+    trial.restart().await;
+    for node in &*live {
+        logs(node, "This cluster was serving, so it continues").await;
+    }
+    for node in [&live[0], &*trial] {
+        let metrics = node.http().get("/metrics").expect(200).await.text();
+        let count = metrics.lines().find_map(|line| line.strip_prefix("coracle_restore_conflicts_total "));
+        assert_ne!(count.unwrap(), "0");
+    }
+    wait::until("both have recorded the trial", PATIENCE, || async {
+        anyhow::ensure!(live.iter().all(|node| node.data().join("TRIALS").exists()));
+        Ok(())
+    })
+    .await;
+    live.iter_mut().for_each(Node::kill9);
+    live.iter_mut().for_each(Node::start);
+    put(&live[0], "restarted").await;
+
+    lose(trial);
+    result(&restore(&file, trial, &["--replace"]));
+    trial.restart().await;
+    for node in live {
+        stops_as_replaced(node).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_members_of_the_previous_release_stop_as_removed() {
+    let Some(binary) = Release::V0_1_1.binary() else { return };
+    let mut cluster = Cluster::prepare(3);
+    cluster.nodes.iter_mut().for_each(|node| node.program = Some(binary.clone()));
+    let mut cluster = started_with_a_key(cluster).await;
+    cluster.nodes.iter_mut().for_each(Node::kill9);
+    let [old @ .., survivor] = &mut cluster.nodes[..] else { unreachable!() };
+    survivor.program = None;
+    recover(survivor, "old", &[]).await;
+    for node in old {
+        let (_, said) = node.ends_by_itself().await;
+        assert!(said.contains("this node was removed from the cluster"), "{said}");
+    }
+}
