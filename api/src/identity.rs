@@ -67,7 +67,7 @@ impl FromStr for ClusterIdentity {
             match parameter {
                 ("epoch", epoch) => identity.epoch = epoch.parse().map_err(invalid)?,
                 ("incarnation", id) => {
-                    identity.incarnation = Some(u64::from_str_radix(id, 16).map_err(invalid)?)
+                    identity.incarnation = Some(u64::from_str_radix(id, 16).map_err(invalid)?);
                 }
                 _ => {}
             }

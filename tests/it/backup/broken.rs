@@ -142,18 +142,12 @@ async fn each_command_names_the_one_that_reads_the_file_it_got() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// `large.snap` was saved by 0.1.1, and has 34 keys with 1 MiB of the letter `v` each.
+#[tokio::test]
 async fn a_backup_larger_than_the_memory_is_verified_and_not_restored() {
-    let cluster = Cluster::start(1).await;
-    let (folder, node) = (cluster.folder(), &cluster.nodes[0]);
-    for key in 0..34 {
-        node.http()
-            .put(&format!("/v1/kv/{key}"), "v".repeat(1 << 20))
-            .patience(wait::PATIENCE)
-            .expect(201)
-            .await;
-    }
-    printed(folder, &node.url(), "snapshot save large.snap").await;
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    fs::write(folder.join("large.snap"), include_bytes!("large.snap")).unwrap();
     for (line, code, says) in
         [("verify large.snap", 0, ""), ("restore large.snap --data new", 1, "not enough memory")]
     {
