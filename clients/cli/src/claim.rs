@@ -69,6 +69,9 @@ pub async fn hold(connection: &Connection, acquire: Acquire, args: Terms) -> Res
         } else {
             say!("coracle: claim lost");
         }
+        if let Err(Error::ClaimLost { reason, .. }) = guard.check() {
+            say!("coracle: reason: {reason}");
+        }
         let _ = tokio::time::timeout(RELEASE_LOST, guard.release()).await;
         return Err(Failure::Exit(CLAIM_LOST));
     }
@@ -82,7 +85,7 @@ pub async fn hold(connection: &Connection, acquire: Acquire, args: Terms) -> Res
     }
 }
 
-/// Say at once that a session is renewed no more, and for how long it still counts.
+/// Reports at once that a renewal was rejected, and for how long it still counts.
 pub async fn tell_refusal(session: &Session) -> Infallible {
     let why = session.refused().await;
     say!("coracle: the renewal was refused: {why} valid_for={}", Span::from(session.valid_for()));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use coracle_client::api::Span;
-use coracle_client::{Coracle, Error, TlsOptions};
+use coracle_client::{Coracle, Error, ROTATION_GRACE, TlsOptions};
 
 use crate::exit::{Failure, UNAVAILABLE, code_of};
 use crate::output::{Format, Output};
@@ -114,13 +114,23 @@ impl Connection {
 
     /// A client of the cluster, in the trace of whoever has started this command.
     pub fn client(&self) -> Result<Coracle, Failure> {
-        let client =
-            self.builder(&self.url)?.on_waiting(|why| say!("coracle: still trying: {why}")).build()?;
+        let client = self
+            .builder(&self.url)?
+            .on_waiting(|why| say!("coracle: still trying: {why}"))
+            .on_rejected(|why| {
+                say!("coracle: authentication failed; waiting for new credentials in the files: {why}")
+            })
+            .build()?;
         // One that is not valid is as good as none, here as at the server.
         Ok(match std::env::var("TRACEPARENT").ok().and_then(|text| text.parse().ok()) {
             Some(trace) => client.with_traceparent(trace),
             None => client,
         })
+    }
+
+    /// How long a command that has nothing else to do waits for rejected credentials to be replaced.
+    pub fn rotation_grace(&self) -> Duration {
+        ROTATION_GRACE.min(self.timeout.map_or(TIMEOUT, Span::as_duration))
     }
 
     /// A client of one node only, for questions about that node.

@@ -64,6 +64,7 @@ pub async fn run(connection: &Connection, group: Group) -> Result<(), Failure> {
             let client = connection.client()?;
             let signals = Signals::listen();
             let join = client.group(&group).join(id.as_str()).payload(payload).ttl(ttl.into());
+            let join = join.give_up_after(connection.rotation_grace());
             let membership = signals.unless_stopped(join.start()).await?;
             if let Some(joined) = membership.joined() {
                 let fields = [("view", joined.view.to_string()), ("size", joined.size.to_string())];

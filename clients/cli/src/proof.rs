@@ -174,6 +174,7 @@ impl Proof {
         Ok(match (self, self.login()?) {
             (Self::Token(token), _) => builder.bearer(&token.0),
             (Self::TokenFile(file), _) => builder.token_file(file),
+            (Self::User { name, file: Some(file), .. }, _) => builder.password_file(name, file),
             (_, Some((name, password))) => builder.password(name, &password.0),
             _ => builder,
         })

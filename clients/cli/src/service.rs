@@ -253,6 +253,9 @@ async fn register(connection: &Connection, args: Register) -> Result<(), Failure
         return request.held(Some(args.ttl)).json(&said)?.show(connection);
     }
     let instance = coracle_client::Instance::from_registration(said).id(id.clone()).ttl(args.ttl.into());
+    // A command keeps running, so its registration keeps trying. Without one, exiting lets a supervisor notice.
+    let instance =
+        if args.command.is_empty() { instance.give_up_after(connection.rotation_grace()) } else { instance };
     let service = client.service(args.name.clone());
     service_run::register(&service, &args.name, &id, instance, &args.command, args.linger.into()).await
 }

@@ -4,11 +4,13 @@ use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
 use coracle_client::api::{Instance, ServiceInstances};
-use coracle_client::{Error, Registration, RegistrationEnd, RegistrationState, Seen, Service, Update};
+use coracle_client::{
+    Error, LossReason, Registration, RegistrationEnd, RegistrationState, Seen, Service, Update,
+};
 use futures::StreamExt;
 
 use crate::connection::patiently;
-use crate::exit::{CLAIM_LOST, Failure};
+use crate::exit::{CLAIM_LOST, Failure, NOT_ALLOWED};
 use crate::supervisor::signals::ENDING;
 use crate::supervisor::{Command, Running, Signal, Signals};
 
@@ -43,11 +45,14 @@ pub async fn register(
                 None => {}
             },
             Some(state) = states.next() => {
-                tell(state);
+                tell(state, registration.refusal());
                 if let RegistrationState::Ended(end) = state {
                     is_registered = false;
                     if running.is_none() {
                         break Stop::Exit(if matches!(end, RegistrationEnd::Replaced | RegistrationEnd::Refused(_)) { CLAIM_LOST } else { 0 });
+                    }
+                    if matches!(end, RegistrationEnd::Refused(_)) {
+                        break Stop::Rejected;
                     }
                 }
             }
@@ -63,6 +68,16 @@ pub async fn register(
     }
     let code = match (stop, running) {
         (Stop::Exit(code), _) => code,
+        (Stop::Rejected, running) => {
+            if let Some(mut running) = running {
+                running.stop();
+                say!(
+                    "coracle: stopping the command, because these credentials cannot be reloaded. With --token-file or --password-file it would keep running"
+                );
+                running.ended_passing_on(&signals).await;
+            }
+            NOT_ALLOWED
+        }
         (Stop::Signal(..), None) => 0,
         (Stop::Signal(signal, received), Some(mut running)) => {
             tokio::select! {
@@ -117,6 +132,8 @@ const FAREWELL: Duration = Duration::from_secs(3);
 
 enum Stop {
     Exit(u8),
+    /// The credentials were rejected for good, so the command would run on without ever being registered again.
+    Rejected,
     /// And when it came.
     Signal(Signal, Instant),
 }
@@ -128,8 +145,11 @@ async fn exited(running: &mut Option<Running<'_>>) -> u8 {
     }
 }
 
-fn tell(state: RegistrationState) {
+fn tell(state: RegistrationState, refusal: Option<LossReason>) {
     let text = match state {
+        RegistrationState::Suspended if let Some(why) = refusal => {
+            &format!("the registration could not be renewed, trying again: {why}")
+        }
         RegistrationState::Registered => "registered",
         RegistrationState::Draining => "somebody drains this instance: it is picked no more",
         RegistrationState::Suspended => "the registration could not be renewed, trying again",

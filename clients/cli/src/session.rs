@@ -5,6 +5,7 @@ use coracle_client::api::{OnExpire, Progress, SessionCreate, SessionId, SessionS
 use futures::StreamExt as _;
 
 use crate::bytes_arg::readable;
+use crate::claim::tell_refusal;
 use crate::connection::Connection;
 use crate::curl::Request;
 use crate::exit::{CLAIM_LOST, Failure};
@@ -203,6 +204,8 @@ async fn open(connection: &Connection, new: New) -> Result<(), Failure> {
     let session = signals.unless_stopped(client.sessions().attach(created.id)).await?;
     say!("coracle: renewed until interrupted session={}", session.id());
     let mut losses = Box::pin(session.losses());
+    let renewed = session.clone();
+    let mut refusal = Box::pin(tell_refusal(&renewed));
     loop {
         tokio::select! {
             biased;
@@ -210,6 +213,7 @@ async fn open(connection: &Connection, new: New) -> Result<(), Failure> {
                 let what = name(&lost.family, &lost.name);
                 say!("coracle: taken from the session: {what} reason={}", lost.reason);
             }
+            never = &mut refusal => match never {},
             reason = session.lost() => {
                 say!("coracle: session lost: {reason}");
                 return Err(Failure::Exit(CLAIM_LOST));

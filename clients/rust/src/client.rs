@@ -16,7 +16,8 @@ use crate::endpoint::base_url;
 use crate::errand::{LastCalls, UnderWay};
 use crate::lock::{Claim, LOCKS};
 use crate::semaphore::SEMAPHORES;
-use crate::transport::{Answer, Contact, Credentials, ENDLESS, Routes, Shared, Source, Transport};
+use crate::tls::Tls;
+use crate::transport::{Answer, Contact, Credentials, ENDLESS, Rotation, Routes, Shared, Source, Transport};
 use crate::{
     Acquire, All, Auth, Barrier, Campaign, ClusterApi, Counter, Elections, Error, FencedResource, Group, Kv,
     Latch, Locks, OpenSession, Queue, Semaphores, Service, Services, Sessions, TlsOptions, Topic, TxnBuilder,
@@ -43,6 +44,7 @@ pub struct Builder {
     attempt_timeout: Duration,
     fail_fast: bool,
     on_waiting: Option<fn(&str)>,
+    on_rejected: Option<fn(&str)>,
     show_only: bool,
     stale: bool,
 }
@@ -74,6 +76,7 @@ impl Coracle {
             attempt_timeout: Duration::from_secs(6),
             fail_fast: false,
             on_waiting: None,
+            on_rejected: None,
             show_only: false,
             stale: false,
         }
@@ -386,6 +389,20 @@ impl Builder {
         self
     }
 
+    /// Like [`Builder::password`], with the password in a file that is reread for each login, so it can be replaced.
+    #[must_use]
+    pub fn password_file(mut self, user: impl Into<String>, file: impl Into<PathBuf>) -> Self {
+        self.source = Some(Source::PasswordFile { user: user.into(), file: file.into() });
+        self
+    }
+
+    /// Calls `report` with the reason when credentials from a file stop being accepted and the file holds no others yet.
+    #[must_use]
+    pub fn on_rejected(mut self, report: fn(&str)) -> Self {
+        self.on_rejected = Some(report);
+        self
+    }
+
     /// Time for a call with all its retries; 30 s if not set. Waits come on top.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
@@ -441,7 +458,7 @@ impl Builder {
         }
         let endpoints = self.endpoints.iter().map(|text| base_url(text)).collect::<Result<Vec<_>, _>>()?;
         let https = endpoints.iter().any(|url| url.starts_with("https:"));
-        let tls = crate::tls::config(&self.tls, https).map_err(|error| Error::Tls(error.0))?;
+        let tls = Tls::load(self.tls, https).map_err(|error| Error::Tls(error.0))?;
         let transport = Transport {
             affinity: Arc::new(crate::transport::Affinity::new(endpoints.len())),
             routes: Routes::new(endpoints, tls, self.attempt_timeout.min(Duration::from_secs(3))),
@@ -451,6 +468,7 @@ impl Builder {
             stale: self.stale,
             forgotten: AtomicU64::new(0),
             contact: Contact::new(self.fail_fast, self.on_waiting),
+            rotation: Rotation::new(self.on_rejected),
         };
         Ok(Coracle {
             transport: Arc::new(transport),

@@ -15,7 +15,7 @@ pub enum LossReason {
     Closed,
     /// The claim was taken away while the session lives: broken or transferred.
     Revoked,
-    /// A renewal was refused with 401: the token or password is good no more.
+    /// A renewal was refused with 401: the token, password or certificate is no longer accepted.
     Unauthenticated,
     /// A renewal was refused with 403: no role allows it any more.
     Forbidden,
@@ -98,7 +98,7 @@ impl Error {
         self.retry_after().unwrap_or_default().max(at_least)
     }
 
-    /// Why what this call was to keep alive will end, if it was refused for who we are. That is final.
+    /// Why what this call was to keep alive will end, if it was rejected with 401 or 403.
     pub(crate) fn refusal(&self) -> Option<LossReason> {
         match self.code()? {
             Code::Unauthenticated => Some(LossReason::Unauthenticated),

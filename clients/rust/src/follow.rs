@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::backoff::Backoff;
 use crate::call::{Call, LONGEST_WAIT};
-use crate::transport::{Failure, Misses, Route};
+use crate::transport::{Failure, Misses, POLL, Route};
 use crate::{Coracle, Error};
 
 /// What the frames of a stream mean, and where it goes on.
@@ -80,6 +80,7 @@ pub(crate) fn follow<F: Frames>(
         misses: Misses::default(),
         open: None,
         route: Route::default(),
+        generation: 0,
         buffer: BytesMut::new(),
         scanned: 0,
         ready: VecDeque::new(),
@@ -106,6 +107,8 @@ struct Reader<F: Frames> {
     open: Option<Chunks>,
     /// By which it was opened. Other calls may have left it since.
     route: Route,
+    /// Of the credentials that it was opened with.
+    generation: u64,
     /// Bytes of a line not yet complete; `scanned` of them are known to hold no line end.
     buffer: BytesMut,
     scanned: usize,
@@ -141,9 +144,10 @@ impl<F: Frames> Reader<F> {
     async fn reconnect(&mut self) -> Result<Option<F::Update>, Error> {
         let call = self.client.traced(self.frames.resume(self.call.clone()));
         let transport = &self.client.transport;
+        let generation = transport.rotation.generation();
         match transport.open(&call, transport.attempt_timeout).await? {
             Ok((route, response)) => {
-                self.route = route;
+                (self.route, self.generation) = (route, generation);
                 self.give_up = None;
                 self.buffer.clear();
                 self.scanned = 0;
@@ -154,6 +158,10 @@ impl<F: Frames> Reader<F> {
             Err(Failure::Problem { problem, .. })
                 if problem.code == Code::EpochChanged && self.frames.crosses_epoch() =>
             {
+                Ok(None)
+            }
+            Err(failure) if transport.may_resolve(&failure, generation, self.client.deadline()) => {
+                tokio::time::sleep(self.backoff.next().min(POLL)).await;
                 Ok(None)
             }
             Err(failure) => {
@@ -206,6 +214,21 @@ impl<F: Frames> Reader<F> {
         F::reconnecting(detail)
     }
 
+    /// Whether to reopen a stream that this error has ended, to find out if other credentials are accepted.
+    fn may_have_other_credentials(&self, error: &Error) -> bool {
+        let transport = &self.client.transport;
+        match error.code() {
+            Some(Code::Unauthenticated) => {
+                transport.has_replaceable_identity()
+                    || transport.credentials.as_ref().is_some_and(|it| it.is_renewable())
+            }
+            Some(Code::PermissionDenied) => {
+                transport.reload_credentials() || transport.rotation.generation() != self.generation
+            }
+            _ => false,
+        }
+    }
+
     /// Turn all complete lines into updates; false if one of them ended the stream.
     fn take_lines(&mut self) -> Result<bool, Error> {
         while let Some(found) = self.buffer[self.scanned..].iter().position(|byte| *byte == b'\n') {
@@ -220,13 +243,8 @@ impl<F: Frames> Reader<F> {
                 Error::Protocol(format!("{error} frame={start:?}"))
             })?;
             self.backoff.reset();
-            let credentials = self.client.transport.credentials.as_ref();
             let taken = match self.frames.take(frame) {
-                // Opening it again shows whether there is another token.
-                Err(error)
-                    if error.code() == Some(Code::Unauthenticated)
-                        && credentials.is_some_and(|it| it.is_renewable()) =>
-                {
+                Err(error) if self.may_have_other_credentials(&error) => {
                     Taken::Last { update: F::reconnecting(error.to_string()), leave: false }
                 }
                 taken => taken?,

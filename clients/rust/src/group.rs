@@ -13,8 +13,10 @@ use tokio::task::AbortHandle;
 use crate::backoff::Backoff;
 use crate::call::Call;
 use crate::escape::escape;
+use crate::healing::Rejections;
 use crate::lock::STEP;
 use crate::ticket::Name;
+use crate::transport::POLL;
 use crate::{Coracle, Error, LossReason, Session, WatchBuilder};
 
 /// A group. For what can go wrong see [`Error`].
@@ -35,7 +37,7 @@ impl Group {
     /// Be in the group under this name.
     pub fn join(&self, id: impl Into<String>) -> Join {
         let said = Said { payload: Value::untyped(""), progress: None };
-        Join { group: self.clone(), id: id.into(), ttl: None, said }
+        Join { group: self.clone(), id: id.into(), ttl: None, said, give_up_after: Duration::MAX }
     }
 
     /// Who is there.
@@ -100,6 +102,7 @@ pub struct Join {
     id: String,
     ttl: Option<Duration>,
     said: Said,
+    give_up_after: Duration,
 }
 
 impl Join {
@@ -112,6 +115,13 @@ impl Join {
     /// How long it stays when this process is gone; the server's default is 15 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
+        self
+    }
+
+    /// How long to keep trying to rejoin while credentials from a file are rejected; without limit if not given. The member is
+    /// then [removed](Membership::removed). With other credentials the first rejection is final.
+    pub fn give_up_after(mut self, limit: Duration) -> Self {
+        self.give_up_after = limit;
         self
     }
 
@@ -240,11 +250,19 @@ impl Drop for Membership {
 
 /// Say what is new, and come back whenever the session is lost.
 async fn keep(join: Join, shared: Arc<Shared>, mut member: Member) {
+    let rotation = &join.group.client.transport.rotation;
     loop {
+        let generation = rotation.generation();
+        // New credentials may be another principal's, which cannot renew the session. Rejoining at once leaves no gap.
+        let rotated = async {
+            member.session.refused().await;
+            rotation.replaced_after(generation).await;
+        };
         let removal = tokio::select! {
             biased;
             () = taken_out(&join, &member.session) => Some(LossReason::Revoked),
             _ = member.session.loss_of(None) => None,
+            () = rotated => None,
             reason = say_news(&join, &shared, &member) => Some(reason),
         };
         shared.joined.send_replace(None);
@@ -271,10 +289,14 @@ async fn say_news(join: &Join, shared: &Shared, member: &Member) -> LossReason {
             Ok(joined) => drop(shared.joined.send_replace(Some(joined))),
             Err(error) if error.code() == Some(api::Code::ClaimEnded) => return LossReason::Revoked,
             Err(error) => {
-                if let Some(reason) = error.refusal() {
-                    return reason;
-                }
-                tokio::time::sleep(error.pause(Duration::from_millis(200))).await;
+                // With credentials from a file, the session decides: it either recovers, or is lost and replaced.
+                let is_replaceable = join.group.client.transport.has_replaceable_identity();
+                let pause = match error.refusal() {
+                    Some(reason) if !is_replaceable => return reason,
+                    Some(_) => POLL,
+                    None => Duration::from_millis(200),
+                };
+                tokio::time::sleep(error.pause(pause)).await;
                 shared.changed.notify_one();
             }
         }
@@ -299,7 +321,9 @@ async fn taken_out(join: &Join, session: &Session) {
 /// A new session, and a member again, however long it takes; or why we are refused.
 async fn again(join: &Join, shared: &Shared) -> Result<Member, LossReason> {
     let mut backoff = Backoff::default();
+    let mut rejections = Rejections::new(&join.group.client, join.give_up_after);
     loop {
+        let started = Instant::now();
         let said = shared.said.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let error = match join.enter(&said).await {
             Ok((member, joined)) => {
@@ -309,7 +333,7 @@ async fn again(join: &Join, shared: &Shared) -> Result<Member, LossReason> {
             }
             Err(error) => error,
         };
-        error.refusal().map_or(Ok(()), Err)?;
+        rejections.check(error.refusal(), started)?;
         tokio::time::sleep(error.pause(backoff.next())).await;
     }
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coracle_api::{
-    AcquireMany, AcquiredMany, Broken, Lock, LockConfig, Mode, Released, Renewed, SessionId, Value, Waiting,
+    AcquireMany, AcquiredMany, Broken, Code, Lock, LockConfig, Mode, Released, Renewed, SessionId, Value,
+    Waiting,
 };
 use reqwest::{Method, StatusCode};
 
@@ -177,22 +178,38 @@ impl Acquire {
     /// `lock_held` and the like without a wait, [`Error::NotAcquired`] after one, [`Error::SessionLost`] if the session ends
     /// first; see [`Error`].
     pub async fn acquire(self) -> Result<ClaimGuard, Error> {
+        let (rotation, mut waiting_since) = (&self.client.transport.rotation, None);
+        loop {
+            let generation = rotation.generation();
+            match self.attempt(&mut waiting_since).await {
+                // A credential rotation has cost the waiter its session or its position. It owned nothing, so it starts over.
+                Err(error)
+                    if self.session.is_none()
+                        && ends_wait(&error)
+                        && (rotation.generation() != generation || rotation.is_rejected()) => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn attempt(&self, waiting_since: &mut Option<Instant>) -> Result<ClaimGuard, Error> {
         let (session, own) = match &self.session {
             Some(session) => (session.clone(), false),
             None => (self.open_session().await?, true),
         };
         let (name, release) = (Name::draw(&self.client), self.claim.release(session.id()));
         let mut ticket = Ticket::new(&self.client, name, vec![release], Tried::During(session.life())).await;
+        let end = waiting_since.get_or_insert_with(Instant::now).checked_add(self.wait);
         let result = tokio::select! {
             biased;
             reason = session.loss_of(None) => Err(Error::SessionLost(reason)),
-            result = self.wait_in_line(&mut ticket, session.id()) => result,
+            result = self.wait_in_line(&mut ticket, session.id(), end) => result,
         };
         match result {
             Ok(Granted { token, mode, revision }) => {
                 ticket.ends_by(&self.claim.release(session.id()).query("token", token.to_string()));
                 let grant = Grant { token, revision: revision.unwrap_or(token) };
-                Ok(ClaimGuard::new(ticket, self.claim, grant, mode, session, own))
+                Ok(ClaimGuard::new(ticket, self.claim.clone(), grant, mode, session, own))
             }
             Err(error) if own => {
                 ticket.forget();
@@ -217,8 +234,12 @@ impl Acquire {
 
     /// Ask step by step until granted or out of time. The place belongs to the session, so each step may go
     /// to another node, and a repeated step is answered with the hold it already got.
-    async fn wait_in_line(&self, ticket: &mut Ticket, session: SessionId) -> Result<Granted, Error> {
-        let end = Instant::now().checked_add(self.wait);
+    async fn wait_in_line(
+        &self,
+        ticket: &mut Ticket,
+        session: SessionId,
+        end: Option<Instant>,
+    ) -> Result<Granted, Error> {
         loop {
             let left = end.map_or(STEP, |end| end.saturating_duration_since(Instant::now()));
             let mut call = Call::change(Method::POST, self.claim.path(self.claim.family.take))
@@ -246,6 +267,12 @@ impl Acquire {
             }
         }
     }
+}
+
+/// Whether the waiter's session or its position in the wait queue is gone.
+fn ends_wait(error: &Error) -> bool {
+    matches!(error, Error::SessionLost(_))
+        || matches!(error.code(), Some(Code::SessionExpired | Code::SessionNotFound | Code::ClaimEnded))
 }
 
 impl std::fmt::Debug for Acquire {

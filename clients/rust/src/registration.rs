@@ -2,12 +2,13 @@
 //!
 //! Unlike ownership, being registered hurts nobody: so what was lost (a partition, a restore, a node that was down for too
 //! long) is registered again as soon as a node answers. It ends for good only where somebody wants that: it is
-//! deregistered or drained, or somebody else registers the same id, who is then our successor.
+//! deregistered or drained, or somebody else registers the same id, who is then our successor. Rejected credentials end it
+//! only if they cannot be replaced: see [`Instance::give_up_after`].
 
 mod instance;
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use coracle_api::{Code, InstanceRenewed, Liveness, Ratio, Registration as Said, Span, Status};
 use futures::Stream;
@@ -20,8 +21,9 @@ use crate::backoff::Backoff;
 use crate::call::Call;
 use crate::clock::{self, Moment, TICK};
 use crate::errand::{Errand, LINGER, Tried, send_or_undo, wait_for_earlier};
+use crate::healing::Rejections;
 use crate::service::instance_path;
-use crate::transport::Answer;
+use crate::transport::{Answer, POLL};
 use crate::{Coracle, Error, LossReason};
 
 pub use instance::Instance;
@@ -72,6 +74,7 @@ struct Shared {
     told: Notify,
     state: watch::Sender<RegistrationState>,
     generation: Mutex<u64>,
+    refusal: Mutex<Option<LossReason>>,
 }
 
 /// What was not sent yet.
@@ -95,7 +98,7 @@ impl Register {
     }
 
     pub async fn send(self) -> Result<Registration, Error> {
-        let Instance { id, ttl, said } = self.instance;
+        let Instance { id, ttl, said, give_up_after } = self.instance;
         let shared = Arc::new(Shared {
             client: self.client,
             service: self.service,
@@ -106,9 +109,11 @@ impl Register {
             told: Notify::new(),
             state: watch::Sender::new(RegistrationState::Registered),
             generation: Mutex::new(0),
+            refusal: Mutex::new(None),
         });
         let due = shared.register().await?;
-        let keeper = tokio::spawn(keep(Arc::clone(&shared), due));
+        let rejections = Rejections::new(&shared.client, give_up_after);
+        let keeper = tokio::spawn(keep(Arc::clone(&shared), due, rejections));
         Ok(Registration { shared, keeper, runtime: Handle::current() })
     }
 }
@@ -128,6 +133,12 @@ impl Registration {
     #[must_use]
     pub fn state(&self) -> RegistrationState {
         *self.shared.state.borrow()
+    }
+
+    /// The reason if the registration is suspended or has ended because its requests are rejected with 401 or 403.
+    #[must_use]
+    pub fn refusal(&self) -> Option<LossReason> {
+        *lock(&self.shared.refusal)
     }
 
     /// Every state from the present one on; ends after [`RegistrationState::Ended`].
@@ -224,6 +235,7 @@ impl Shared {
         let instance: coracle_api::Instance = answer.json()?;
         debug_assert_eq!(instance.liveness, Liveness::Ttl);
         *lock(&self.generation) = instance.generation;
+        *lock(&self.refusal) = None;
         self.become_state(RegistrationState::Registered);
         Ok(answer.took_effect().map_or(answer.sent, |since| since + self.ttl / 3))
     }
@@ -267,19 +279,33 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 /// Renew every third of the ttl, register again what is lost, until it is over for good.
-async fn keep(shared: Arc<Shared>, mut due: Moment) {
+async fn keep(shared: Arc<Shared>, mut due: Moment, mut rejections: Rejections) {
     let third = shared.ttl / 3;
     let mut backoff = Backoff::default();
+    let transport = &shared.client.transport;
     loop {
         clock::before(due, shared.told.notified()).await;
+        let started = Instant::now();
         let news = *lock(&shared.news);
-        let timeout = shared.client.transport.attempt_timeout.min(third);
+        let timeout = transport.attempt_timeout.min(third);
         let sent = Moment::now();
         // The attempt ends by its own timer, unless the machine sleeps meanwhile.
         let renewal = clock::before(sent + timeout + TICK, renew(&shared, news, timeout)).await;
-        match renewal.unwrap_or(Err(FAILED)) {
+        let is_draining = *shared.state.borrow() == RegistrationState::Draining;
+        let renewal = match renewal.unwrap_or(Err(FAILED)) {
+            // The instance's session may belong to the principal of earlier credentials. Registering again takes it over.
+            Err(Renewal::Refused(LossReason::Forbidden))
+                if transport.may_change_principal() && !is_draining =>
+            {
+                Err(Renewal::Gone)
+            }
+            renewal => renewal,
+        };
+        let (refusal, pause) = match renewal {
             Ok(renewed) => {
                 backoff.reset();
+                rejections.reset();
+                *lock(&shared.refusal) = None;
                 due = sent + third;
                 let mut left = lock(&shared.news);
                 if *left == news {
@@ -292,32 +318,35 @@ async fn keep(shared: Arc<Shared>, mut due: Moment) {
                 } else {
                     RegistrationState::Registered
                 });
+                continue;
             }
             Err(Renewal::Ended(end)) => return shared.end(end),
             Err(Renewal::Gone) => match shared.register().await {
                 Ok(first) => {
                     backoff.reset();
+                    rejections.reset();
                     due = first;
+                    continue;
                 }
-                Err(error) => {
-                    if let Some(reason) = error.refusal() {
-                        return shared.end(RegistrationEnd::Refused(reason));
-                    }
-                    shared.become_state(RegistrationState::Suspended);
-                    due = Moment::now() + error.pause(backoff.next());
-                }
+                Err(error) => (error.refusal(), error.pause(backoff.next())),
             },
-            Err(Renewal::Failed { pause }) => {
-                if *shared.state.borrow() != RegistrationState::Draining {
-                    shared.become_state(RegistrationState::Suspended);
-                }
-                due = Moment::now() + backoff.next().min(third / 2).max(pause);
-            }
+            Err(Renewal::Refused(reason)) => (Some(reason), third.min(POLL).max(backoff.next().min(third))),
+            Err(Renewal::Failed { pause }) => (None, backoff.next().min(third / 2).max(pause)),
+        };
+        *lock(&shared.refusal) = refusal;
+        if let Err(reason) = rejections.check(refusal, started) {
+            return shared.end(RegistrationEnd::Refused(reason));
         }
+        if !is_draining {
+            shared.become_state(RegistrationState::Suspended);
+        }
+        due = Moment::now() + pause;
     }
 }
 
 enum Renewal {
+    /// With 401 or 403.
+    Refused(LossReason),
     /// Not there, or not alive, and nobody wanted that.
     Gone,
     /// Somebody wanted it to go.
@@ -336,7 +365,7 @@ async fn renew(shared: &Shared, news: News, timeout: Duration) -> Result<Instanc
         Err(error) => error,
     };
     if let Some(reason) = error.refusal() {
-        return Err(Renewal::Ended(RegistrationEnd::Refused(reason)));
+        return Err(Renewal::Refused(reason));
     }
     let problem = error.problem().ok_or(FAILED)?;
     Err(match problem.code {

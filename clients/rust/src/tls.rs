@@ -1,11 +1,13 @@
 //! TLS as a client: which authorities to trust, which certificate to show.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
 
 use coracle_tls::{Identity, Role, TlsError, Trust};
 use rustls::ClientConfig;
 
-/// PEM files for TLS. Without a CA file the authorities of the system are trusted.
+/// PEM files for TLS. Without a CA file the authorities of the system are trusted. The files are reloaded when a
+/// connection fails or is rejected, so they can be replaced while the client runs.
 #[derive(Debug, Clone, Default)]
 pub struct TlsOptions {
     /// Authorities that sign server certificates, or these themselves; if given, only these are trusted.
@@ -16,8 +18,50 @@ pub struct TlsOptions {
     pub key_file: Option<PathBuf>,
 }
 
+/// A TLS configuration, and the files that it can be reloaded from.
+#[derive(Clone)]
+pub(crate) struct Tls {
+    pub(crate) config: ClientConfig,
+    pub(crate) options: TlsOptions,
+    /// Of the files that `config` was built from. `None` if there is nothing to reload.
+    fingerprint: Option<u64>,
+}
+
+impl Tls {
+    pub(crate) fn load(options: TlsOptions, https: bool) -> Result<Self, TlsError> {
+        // Taken first: a file that changes in between is then loaded again, and not missed.
+        let fingerprint = if https { fingerprint(&options) } else { None };
+        Ok(Self { config: config(&options, https)?, options, fingerprint })
+    }
+
+    pub(crate) fn is_reloadable(&self) -> bool {
+        self.fingerprint.is_some()
+    }
+
+    /// Returns whether the files have changed. Missing, incomplete or mismatched files leave the configuration as it is.
+    pub(crate) fn reload(&mut self) -> bool {
+        let Some(before) = self.fingerprint else { return false };
+        let Some(now) = fingerprint(&self.options).filter(|now| *now != before) else { return false };
+        let Ok(config) = config(&self.options, true) else { return false };
+        (self.config, self.fingerprint) = (config, Some(now));
+        true
+    }
+}
+
+/// A hash of the files' contents. `None` if there are no files, or if one is missing or a pipe, which can be read only once.
+fn fingerprint(options: &TlsOptions) -> Option<u64> {
+    let mut files =
+        [&options.ca_file, &options.cert_file, &options.key_file].into_iter().flatten().peekable();
+    files.peek()?;
+    let mut hasher = DefaultHasher::new();
+    for file in files {
+        file.is_file().then(|| std::fs::read(file).ok())??.hash(&mut hasher);
+    }
+    Some(hasher.finish())
+}
+
 /// The configuration for `options`. The authorities of the system are loaded only if `https` is in use.
-pub(crate) fn config(options: &TlsOptions, https: bool) -> Result<ClientConfig, TlsError> {
+fn config(options: &TlsOptions, https: bool) -> Result<ClientConfig, TlsError> {
     let mut trust = Trust::read(&options.ca_file, Role::Server)?;
     if https && options.ca_file.is_none() {
         trust = trust.and_the_system();

@@ -5,6 +5,7 @@ mod contact;
 mod credentials;
 mod failure;
 mod hedge;
+mod rotation;
 mod route;
 
 use std::borrow::Cow;
@@ -23,6 +24,8 @@ pub(crate) use self::contact::{Contact, Misses};
 pub(crate) use self::credentials::{Credentials, Source};
 pub(crate) use self::failure::Failure;
 use self::failure::{broken, is_unsent, timed_out, unanswered, unfit};
+pub use self::rotation::ROTATION_GRACE;
+pub(crate) use self::rotation::{POLL, Rotation};
 pub(crate) use self::route::{Route, Routes};
 use crate::Error;
 use crate::backoff::Backoff;
@@ -31,6 +34,9 @@ use crate::clock::Moment;
 
 /// Any longer time means "without end", and is cut to this, which a clock can still add.
 pub(crate) const ENDLESS: Duration = Span::MAX.as_duration();
+
+const DECODED_SLASH: &str = "; the name contains a /, which was sent as %2F, and a proxy has probably decoded it. \
+    Configure the proxy to forward the path unchanged, or use a name without /";
 
 /// Connections to all nodes; shared by all clones of a client.
 #[derive(Debug)]
@@ -47,6 +53,7 @@ pub(crate) struct Transport {
     pub(crate) forgotten: AtomicU64,
     pub(crate) contact: Contact,
     pub(crate) affinity: Arc<Affinity>,
+    pub(crate) rotation: Rotation,
 }
 
 /// A successful answer.
@@ -94,6 +101,7 @@ impl Transport {
             forgotten: self.forgotten.load(Ordering::Relaxed).into(),
             contact: Contact::default(),
             affinity: self.affinity.clone(),
+            rotation: Rotation::default(),
             ..*self
         }
     }
@@ -116,6 +124,7 @@ impl Transport {
             let left = end.saturating_duration_since(Instant::now());
             // A node that is asked to wait gets all that time, even past the end: it is not failing by doing so.
             let patience = self.attempt_timeout.min(if call.wait.is_zero() { left } else { deadline });
+            let generation = self.rotation.generation();
             let failure = match self.once(&call, patience + call.wait).await? {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
@@ -129,6 +138,15 @@ impl Transport {
                 continue;
             }
             unknown |= failure.effect() == Effect::Unknown;
+            if self.may_resolve(&failure, generation, deadline) {
+                let pause = backoff.next().min(POLL);
+                // A wait that was rejected halfway has been in the log.
+                unknown |= !call.is_read() && !call.wait.is_zero();
+                if Instant::now() + pause < end && (!unknown || call.is_repeatable()) {
+                    tokio::time::sleep(pause).await;
+                    continue;
+                }
+            }
             if !failure.retry().0 {
                 let is_open = unknown && !call.is_read() && !failure.is_of_the_log();
                 let effect = if is_open { Effect::Unknown } else { failure.effect() };
@@ -167,7 +185,7 @@ impl Transport {
             let response = self.proven(route, call, request).await?;
             if response.status().is_success() { Ok((route, response)) } else { Err(refusal(response).await) }
         };
-        Ok(self.attempt(route, timeout, exchange).await)
+        Ok(self.attempt(route, call, timeout, exchange).await)
     }
 
     /// Make a call once, on the route in use, which is left if it fails.
@@ -178,7 +196,7 @@ impl Transport {
             let response = self.proven(route, call, request).await?;
             receive(response).await
         };
-        let received = self.attempt(route, timeout, exchange).await;
+        let received = self.attempt(route, call, timeout, exchange).await;
         Ok(received.map(|(status, headers, body)| Answer { status, headers, body, sent }))
     }
 
@@ -193,7 +211,7 @@ impl Transport {
         };
         let (url, was_reached) = (self.routes.endpoint(route), self.contact.is_made());
         // Why our certificate is refused is heard only if the request is quicker than the alert.
-        if !was_reached
+        if (!was_reached || self.routes.has_client_certificate())
             && is_unsent(&error)
             && let Some(refusal) = Box::pin(self.routes.objection(route)).await
         {
@@ -205,12 +223,15 @@ impl Transport {
     async fn attempt<T>(
         &self,
         route: Route,
+        call: &Call,
         timeout: Duration,
         exchange: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
+        let started = Instant::now();
         let result = tokio::time::timeout(timeout, exchange).await;
         let result = result.unwrap_or_else(|_| Err(timed_out(self.routes.endpoint(route), timeout)));
         self.contact.note(result.as_ref().err());
+        self.note_outcome(call, started, result.as_ref().err());
         if result.as_ref().is_err_and(|failure| failure.retry().1) {
             self.routes.leave(route);
         }
@@ -270,6 +291,7 @@ async fn refusal(response: reqwest::Response) -> Failure {
     let (status, retry_after) =
         (response.status().as_u16(), seconds.map(|seconds| Duration::from_secs(seconds).min(ENDLESS)));
     let (url, is_of_checks) = (response.url().origin(), response.url().path().ends_with("/readyz"));
+    let has_escaped_slash = response.url().path().contains("%2F");
     let problem = |body: Bytes| {
         let failed = (is_of_checks && status == 503).then(|| failed_checks(&body)).flatten();
         failed.unwrap_or_else(|| Problem::parse(status, &body))
@@ -280,6 +302,10 @@ async fn refusal(response: reqwest::Response) -> Failure {
             is_tls: false,
         },
         Ok(mut problem) => {
+            let is_misrouted = matches!(problem.code, Code::RouteNotFound | Code::MethodNotAllowed);
+            if is_misrouted && has_escaped_slash && !problem.detail.contains("%2F") {
+                problem.detail.push_str(DECODED_SLASH);
+            }
             if let (429, Some(after)) = (status, retry_after) {
                 problem.extra.insert("retry_after".to_owned(), after.as_secs().into());
             }

@@ -8,7 +8,7 @@ async fn all_end_and_say_why_when_the_token_is_revoked() {
     let scene = closed().await;
     allow(&scene, "t", &["admin */a"]);
     run(&scene, "admin queue send a 1; admin kv put a 1");
-    let start = |line: &str| scene.start(&format!("coracle --token-file t {line}"));
+    let start = |line: &str| scene.start(&format!("coracle --token-file t --timeout 3s {line}"));
     let (mut holder, step) =
         scene.start_job("coracle --token-file t lock a --ttl 6s -- ./job 2>holder").await;
     let mut others = [
@@ -37,7 +37,7 @@ async fn all_end_and_say_why_when_the_token_is_revoked() {
     }
     let log = scene.cluster.nodes[0].log();
     let renewals = log.lines().filter(|line| line.contains("unauthenticated") && line.contains("/renew"));
-    assert!((1..=8).contains(&renewals.count()), "a refusal is final:\n{log}");
+    assert!((1..=60).contains(&renewals.count()), "rejected renewals are paced:\n{log}");
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 mod commands;
 mod founding;
 mod holding;
+mod rotation;
 mod secrets;
 
 use crate::supervisor::scene::Scene;

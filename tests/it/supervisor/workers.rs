@@ -146,3 +146,16 @@ async fn the_wait_for_a_message_is_not_taken_from_its_time() {
     assert_eq!(worker.code().await, Some(0));
     assert_eq!((scene.queue("length").await, scene.queue("dead").await), (0, 0));
 }
+
+#[tokio::test]
+async fn deleting_a_message_stops_its_command_before_the_next_renewal() {
+    let scene = scene().await;
+    let (mut worker, step) = scene.start_job("coracle queue work q --once --visibility 1h -- ./job").await;
+    let http = scene.cluster.nodes[0].http();
+    let messages = http.get("/v1/queues/q/messages").expect(200).await.json();
+    let id = messages["items"][0]["id"].as_str().unwrap();
+    http.delete(&format!("/v1/queues/q/messages/{id}")).expect(200).await;
+    assert_eq!(worker.code().await, Some(125));
+    assert!(is_gone(step));
+    assert!(scene.read("said").contains("the message was deleted"));
+}

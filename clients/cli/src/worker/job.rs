@@ -26,6 +26,10 @@ const LAST_RETRY: Duration = Duration::from_mins(1);
 /// For how long the queue is asked about its own `retry`.
 const ASKING: Duration = Duration::from_secs(1);
 
+/// A command that runs longer than this has its message watched. It is also the time that a command gets to exit after its
+/// message is gone, because it may have acknowledged the message itself.
+const SHORT_JOB: Duration = Duration::from_secs(1);
+
 /// Work on one message. Only what makes further work senseless is a failure. With `--once` that of the command is, too.
 pub async fn work_on(
     queue: &Queue,
@@ -34,7 +38,8 @@ pub async fn work_on(
     mut orders: watch::Receiver<Order>,
 ) -> Result<(), Failure> {
     let end = match run(queue, &job, work, &mut orders).await {
-        Ok(end) => end,
+        Ok(Some(end)) => end,
+        Ok(None) => return lost(&job, work, "the message was deleted or acknowledged"),
         Err(failure) => {
             settle(queue, &job, Some(&uncounted(NOT_STARTED)), &mut orders).await;
             return Err(failure);
@@ -44,9 +49,10 @@ pub async fn work_on(
         0 => None,
         _ if end.is_lost => {
             let reason = tokio::time::timeout(DOUBT, job.lost()).await;
-            let reason = reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime);
-            say!("coracle: delivery lost, killing the command: {reason} message={}", job.message().id);
-            return if work.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) };
+            return match reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime) {
+                LossReason::Expired => lost(&job, work, "the message was deleted, acknowledged or requeued"),
+                reason => lost(&job, work, &reason.to_string()),
+            };
         }
         // Shells and `env` say the same of a program that they cannot start.
         code @ (NOT_EXECUTABLE | NO_SUCH_COMMAND) => {
@@ -65,12 +71,18 @@ pub async fn work_on(
     if work.once && end.code() != 0 { Err(Failure::Exit(end.code())) } else { Ok(()) }
 }
 
+fn lost(job: &Job, work: &Work, reason: &str) -> Result<(), Failure> {
+    say!("coracle: delivery lost, killing the command: {reason} message={}", job.message().id);
+    if work.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) }
+}
+
+/// Runs the command to its end. Returns `None` if it was killed because its message has left the queue.
 async fn run(
     queue: &Queue,
     job: &Job,
     work: &Work,
     orders: &mut watch::Receiver<Order>,
-) -> Result<End, Failure> {
+) -> Result<Option<End>, Failure> {
     let valid_for = || job.valid_for();
     let mut running = Command::new(&work.command)
         .env("CORACLE_QUEUE", queue.name())
@@ -82,9 +94,19 @@ async fn run(
         .grace(work.grace.into())
         .start()
         .await?;
+    let mut removed = Box::pin(async {
+        tokio::time::sleep(SHORT_JOB).await;
+        job.removed().await;
+        tokio::time::sleep(SHORT_JOB).await;
+    });
     loop {
         tokio::select! {
-            end = running.ended() => return Ok(end),
+            end = running.ended() => return Ok(Some(end)),
+            () = &mut removed => {
+                running.pass_on(Signal::SIGKILL);
+                running.ended().await;
+                return Ok(None);
+            }
             Ok(()) = orders.changed() => match *orders.borrow_and_update() {
                 Order::Work | Order::Finish => {}
                 Order::Stop => running.stop(),

@@ -3,35 +3,64 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use coracle_api::{Effect, SessionRenew, SessionRenewed};
+use coracle_api::{Code, Effect, SessionRenew, SessionRenewed};
 use reqwest::Method;
 
 use super::Shared;
 use crate::backoff::Backoff;
 use crate::call::Call;
 use crate::clock::{self, Moment, TICK};
-use crate::transport::Answer;
+use crate::transport::{Answer, POLL};
 use crate::{LossReason, SessionState};
 
-/// Renew at `due`, then every third of the ttl until the session is lost or a renewal is refused.
+/// Renew at `due`, then every third of the ttl until the session is lost or a renewal is rejected for good.
 pub(super) async fn keep(shared: &Shared, mut due: Moment) -> LossReason {
     let third = shared.ttl / 3;
     let mut backoff = Backoff::default();
+    let transport = &shared.client.transport;
+    // The credentials of the last accepted renewal, and of the last attempt.
+    let mut accepted = transport.rotation.generation();
+    let mut tried = accepted;
     loop {
         let valid_until = shared.status.borrow().valid_until;
-        clock::before(due.min(valid_until), shared.renew_now.notified()).await;
+        let sooner = async {
+            tokio::select! {
+                () = shared.renew_now.notified() => {}
+                () = transport.rotation.replaced_after(tried) => {}
+            }
+        };
+        clock::before(due.min(valid_until), sooner).await;
         if valid_until.has_come() {
-            return LossReason::OutOfTime;
+            return shared.status.borrow().refusal.unwrap_or(LossReason::OutOfTime);
         }
-        let timeout = shared.client.transport.attempt_timeout.min(third).min(valid_until.left());
+        tried = transport.rotation.generation();
+        let timeout = transport.attempt_timeout.min(third).min(valid_until.left());
         // The attempt ends by its own timer, unless the machine sleeps meanwhile.
         let renewal = clock::before(Moment::now() + timeout + TICK, renew(shared, timeout)).await;
         match renewal.unwrap_or(Err(FAILED)) {
             Ok((answer, renewed)) => {
                 backoff.reset();
+                accepted = tried;
                 due = answer.sent + third;
                 let revision = answer.number("coracle-revision");
                 shared.status.send_modify(|status| status.renewed(answer.sent, revision, renewed));
+            }
+            // The credentials have changed during the attempt, so the next one follows at once.
+            Err(Renewal::Over(_) | Renewal::NotFound)
+                if transport.rotation.generation() != tried && transport.may_change_principal() => {}
+            // To the new credentials of another principal, the session appears expired.
+            Err(Renewal::NotFound) if tried != accepted && transport.may_change_principal() => {
+                return LossReason::Unauthenticated;
+            }
+            Err(Renewal::NotFound) => return LossReason::Expired,
+            Err(Renewal::Over(reason @ LossReason::Unauthenticated))
+                if transport.has_replaceable_identity() =>
+            {
+                shared.status.send_modify(|status| {
+                    status.refusal = Some(reason);
+                    status.set_state(SessionState::Suspended);
+                });
+                due = Moment::now() + (third / 4).min(POLL);
             }
             Err(Renewal::Over(reason)) => return reason,
             Err(Renewal::Failed { pause }) => {
@@ -44,7 +73,11 @@ pub(super) async fn keep(shared: &Shared, mut due: Moment) -> LossReason {
 
 enum Renewal {
     Over(LossReason),
-    Failed { pause: Duration },
+    /// The session has ended, or belongs to another principal.
+    NotFound,
+    Failed {
+        pause: Duration,
+    },
 }
 
 const FAILED: Renewal = Renewal::Failed { pause: Duration::ZERO };
@@ -62,8 +95,12 @@ async fn renew(shared: &Shared, timeout: Duration) -> Result<(Answer, SessionRen
         Ok(Ok(answer)) => answer,
         Ok(Err(failure)) => {
             let error = failure.into_error(Effect::None);
-            let over = error.refusal().or(super::is_gone(&error).then_some(LossReason::Expired));
-            return Err(over.map_or(Renewal::Failed { pause: error.pause(Duration::ZERO) }, Renewal::Over));
+            return Err(match error.refusal() {
+                Some(reason) => Renewal::Over(reason),
+                None if error.code() == Some(Code::EpochChanged) => Renewal::Over(LossReason::Expired),
+                None if super::is_gone(&error) => Renewal::NotFound,
+                None => Renewal::Failed { pause: error.pause(Duration::ZERO) },
+            });
         }
         Err(_) => return Err(FAILED),
     };

@@ -16,7 +16,7 @@ const REMEMBERED: usize = 1024;
 pub(super) struct Status {
     pub state: SessionState,
     pub valid_until: Moment,
-    /// Why it is renewed no more, and ends with its validity.
+    /// Why renewals are rejected. Unless a later one is accepted, the session ends with its validity.
     pub refusal: Option<LossReason>,
     /// What was taken away last, by renewals' own account, in the order in which it was told.
     revoked: VecDeque<Lost>,
@@ -83,7 +83,7 @@ impl Status {
         if self.loss(None).is_some() {
             return;
         }
-        self.state = SessionState::Active;
+        (self.state, self.refusal) = (SessionState::Active, None);
         // An earlier promise stays a promise.
         self.valid_until = self.valid_until.max(sent + renewed.valid_for.as_duration());
         self.stalled = renewed.stalled;

@@ -1,18 +1,20 @@
 //! A delivery that is being worked on: it stays ours as long as it is renewed.
 
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use coracle_api::Span;
 use coracle_api::queue::{Message, Received};
+use coracle_api::{Code, Span};
+use futures::StreamExt;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::Queue;
 use crate::backoff::Backoff;
+use crate::call::Call;
 use crate::clock::{self, Moment};
 use crate::inbox::Batch;
-use crate::{Error, LossReason, Nack};
+use crate::transport::POLL;
+use crate::{Error, LossReason, Nack, Update, WatchBuilder};
 
 /// Visibility where neither the receiver nor the message says one.
 const VISIBILITY: Duration = Duration::from_secs(30);
@@ -26,7 +28,7 @@ pub struct Job {
     lost: watch::Receiver<Option<LossReason>>,
     /// The end of its visibility, as last renewed.
     until: watch::Receiver<Moment>,
-    refusal: Arc<OnceLock<LossReason>>,
+    refusal: watch::Receiver<Option<LossReason>>,
     keeper: Option<AbortHandle>,
 }
 
@@ -34,12 +36,12 @@ impl Job {
     pub(super) fn new(queue: Queue, message: Message, asked: Option<Duration>, since: Moment) -> Self {
         let (tell, lost) = watch::channel(None);
         let (renewed, until) = watch::channel(since + visibility(&message, asked).unwrap_or_default());
-        let refusal = Arc::<OnceLock<_>>::default();
+        let (refused, refusal) = watch::channel(None);
         // With a session it lives with that, and nobody has to renew it here.
         let keeper = match (&message.receipt, visibility(&message, asked)) {
             (Some(receipt), Some(visibility)) => {
                 let keeping =
-                    keep(queue.clone(), receipt.clone(), asked, visibility, since, renewed, refusal.clone());
+                    keep(queue.clone(), receipt.clone(), asked, visibility, since, renewed, refused);
                 let task = tokio::spawn(async move { tell.send_replace(Some(keeping.await)) });
                 Some(task.abort_handle())
             }
@@ -75,10 +77,10 @@ impl Job {
         }
     }
 
-    /// Why it is renewed no more, if a renewal was refused for who we are. It is still ours for [`Job::valid_for`].
+    /// The reason if the last renewal was rejected with 401 or 403. The delivery is still ours for [`Job::valid_for`].
     #[must_use]
     pub fn refusal(&self) -> Option<LossReason> {
-        self.refusal.get().copied()
+        *self.refusal.borrow()
     }
 
     /// Resolves when the delivery is no longer ours: somebody else may have it by then.
@@ -92,6 +94,24 @@ impl Job {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// Resolves when the message has left its queue, because it was deleted or acknowledged. [`Job::lost`] notices that only at
+    /// the next renewal. This keeps a watch open, and never resolves if the watch is denied.
+    pub async fn removed(&self) {
+        let call = Call::get(self.queue.message_path(&self.message.id));
+        let mut watch = WatchBuilder::<Message>::new(self.queue.client.clone(), call).from_snapshot();
+        while let Some(update) = watch.next().await {
+            match update {
+                Ok(Update::Snapshot { items, first: true, more: false, .. }) if items.is_empty() => return,
+                Ok(Update::Change { events, .. }) if events.iter().any(|event| event.op == "removed") => {
+                    return;
+                }
+                Err(error) if error.code() == Some(Code::MessageNotFound) => return,
+                _ => {}
+            }
+        }
+        std::future::pending::<()>().await;
     }
 
     /// It is done: never delivered again.
@@ -152,31 +172,39 @@ async fn keep(
     mut visibility: Duration,
     since: Moment,
     renewed: watch::Sender<Moment>,
-    refusal: Arc<OnceLock<LossReason>>,
+    refusal: watch::Sender<Option<LossReason>>,
 ) -> LossReason {
     let (mut due, mut until) = (since + visibility / 3, since + visibility);
     let (inbox, mut backoff) = (queue.inbox(), Backoff::default());
+    let transport = &queue.client.transport;
     loop {
         clock::sleep_until(due.min(until)).await;
-        let asked_at = Moment::now();
+        let (asked_at, generation) = (Moment::now(), transport.rotation.generation());
         match clock::before(until, inbox.keep(&receipt, asked, visibility)).await {
             Some(Ok(settled)) if settled.items.first().is_some_and(|item| item.ok) => {
                 visibility = settled.visibility.map_or(visibility, Span::as_duration);
                 (due, until) = (asked_at + visibility / 3, asked_at + visibility);
                 renewed.send_replace(until);
+                refusal.send_replace(None);
                 backoff.reset();
             }
             Some(Ok(_)) => return LossReason::Expired,
             Some(Err(error)) if error.is_stale_receipt() => return LossReason::Expired,
             Some(Err(error)) => {
                 if let Some(reason) = error.refusal() {
-                    refusal.get_or_init(|| reason);
+                    refusal.send_replace(Some(reason));
+                    let may_be_replaced =
+                        reason == LossReason::Unauthenticated && transport.has_replaceable_identity();
+                    if may_be_replaced || transport.rotation.generation() != generation {
+                        due = Moment::now() + (visibility / 12).min(POLL);
+                        continue;
+                    }
                     clock::sleep_until(until).await;
                     return reason;
                 }
                 due = Moment::now() + error.pause(backoff.next().min(visibility / 12));
             }
-            None => return LossReason::OutOfTime,
+            None => return refusal.borrow().unwrap_or(LossReason::OutOfTime),
         }
     }
 }

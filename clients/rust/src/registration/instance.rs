@@ -14,17 +14,18 @@ pub struct Instance {
     pub(super) id: Option<String>,
     pub(super) ttl: Duration,
     pub(super) said: Said,
+    pub(super) give_up_after: Duration,
 }
 
 impl Instance {
     pub fn new(address: impl Into<String>, port: u16) -> Self {
         let said = Said { address: address.into(), port: Some(port), ..Said::default() };
-        Self { id: None, ttl: TTL, said }
+        Self::from_registration(said)
     }
 
     /// As the API takes it.
     pub fn from_registration(said: Said) -> Self {
-        Self { id: None, ttl: TTL, said }
+        Self { id: None, ttl: TTL, said, give_up_after: Duration::MAX }
     }
 
     /// Its name, unique in the service; a random one if not given.
@@ -36,6 +37,13 @@ impl Instance {
     /// How long it outlives its last renewal; 15 s if not given.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
+        self
+    }
+
+    /// How long to keep trying while credentials from a file are rejected; without limit if not given. The registration then
+    /// ends as [`Refused`](crate::RegistrationEnd::Refused). With other credentials it ends at the first rejection.
+    pub fn give_up_after(mut self, limit: Duration) -> Self {
+        self.give_up_after = limit;
         self
     }
 

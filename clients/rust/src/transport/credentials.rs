@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use coracle_api::auth::{LoggedIn, Login, Secret};
 use coracle_api::{Code, Effect};
@@ -15,12 +16,17 @@ use crate::Error;
 use crate::call::Call;
 use crate::clock::Moment;
 
+/// How long a rejected password from a file is not tried again. Repeating it would make the cluster throttle the user's logins,
+/// including those with the right password.
+const PASSWORD_PAUSE: Duration = Duration::from_secs(30);
+
 /// Where tokens come from.
 #[derive(Debug, Clone)]
 pub(crate) enum Source {
     Token(Secret),
     File(PathBuf),
     Password(Login),
+    PasswordFile { user: String, file: PathBuf },
 }
 
 /// See the module.
@@ -30,11 +36,20 @@ pub(crate) struct Credentials {
     /// With the time at which a login is made anew.
     token: Mutex<Option<(Secret, Option<Moment>)>>,
     /// Calls that come together share one login.
-    turn: tokio::sync::Mutex<()>,
+    turn: tokio::sync::Mutex<LastLogin>,
+}
+
+/// The last use of a password file.
+#[derive(Debug, Default)]
+struct LastLogin {
+    password: Secret,
+    /// The response if that password was rejected, and when to try it again.
+    rejection: Option<(Failure, Moment)>,
 }
 
 impl Credentials {
     pub(crate) fn new(source: Source) -> Result<Self, Error> {
+        let mut last = LastLogin::default();
         let token = match &source {
             Source::Token(token) if reqwest::header::HeaderValue::try_from(&token.0).is_err() => {
                 return Err(Error::Invalid("the token holds a line break or a control character".to_owned()));
@@ -42,17 +57,37 @@ impl Credentials {
             Source::Token(token) => Some(token.clone()),
             Source::File(path) => Some(read(path).map_err(Error::Invalid)?),
             Source::Password(_) => None,
+            Source::PasswordFile { file, .. } => {
+                last.password = read_password(file).map_err(Error::Invalid)?;
+                None
+            }
         };
         Ok(Self {
             source,
             token: Mutex::new(token.map(|it| (it, None))),
-            turn: tokio::sync::Mutex::default(),
+            turn: tokio::sync::Mutex::new(last),
         })
     }
 
     /// Whether a token that is refused may have a successor.
     pub(crate) fn is_renewable(&self) -> bool {
         !matches!(self.source, Source::Token(_))
+    }
+
+    pub(super) fn is_from_file(&self) -> bool {
+        matches!(self.source, Source::File(_) | Source::PasswordFile { .. })
+    }
+
+    pub(super) fn is_password(&self) -> bool {
+        matches!(self.source, Source::Password(_) | Source::PasswordFile { .. })
+    }
+
+    /// Reloads a token file. Returns whether it holds another token; one that is being replaced may hold none.
+    pub(super) fn reload_token(&self) -> bool {
+        let Source::File(path) = &self.source else { return false };
+        let mut kept = self.kept();
+        let Ok(token) = read(path) else { return false };
+        kept.replace((token.clone(), None)).is_none_or(|(before, _)| before != token)
     }
 
     fn current(&self) -> Option<Secret> {
@@ -68,6 +103,11 @@ impl Credentials {
 fn read(path: &Path) -> Result<Secret, String> {
     let token = std::fs::File::open(path).and_then(Secret::read_token);
     token.map_err(|error| format!("no token in the file: {error} path={}", path.display()))
+}
+
+fn read_password(path: &Path) -> Result<Secret, String> {
+    let password = std::fs::File::open(path).and_then(Secret::read);
+    password.map_err(|error| format!("no password in the file: {error} path={}", path.display()))
 }
 
 impl Transport {
@@ -108,7 +148,7 @@ impl Transport {
         route: Route,
         refused: Option<&Secret>,
     ) -> Result<Secret, Failure> {
-        let _turn = credentials.turn.lock().await;
+        let mut last = credentials.turn.lock().await;
         if let Some(token) = credentials.current().filter(|token| Some(token) != refused) {
             return Ok(token);
         }
@@ -116,18 +156,37 @@ impl Transport {
             Source::Token(token) => (token.clone(), None),
             // It may be in the middle of being replaced.
             Source::File(path) => (read(path).ok().or_else(|| refused.cloned()).unwrap_or_default(), None),
-            Source::Password(login) => {
-                let (sent, patience) = (Moment::now(), self.attempt_timeout);
-                let late = |_| Err(timed_out(self.routes.endpoint(route), patience));
-                let done =
-                    tokio::time::timeout(patience, self.log_in(route, login)).await.unwrap_or_else(late);
-                let LoggedIn { token, valid_for } = done.map_err(without_effect)?;
-                // No wait begins with a token that ends before it.
-                (token, Some(sent + valid_for.as_duration() / 10 * 9))
+            Source::Password(login) => self.login_token(route, login).await?,
+            Source::PasswordFile { user, file } => {
+                if let Some(password) = read_password(file).ok().filter(|it| *it != last.password) {
+                    *last = LastLogin { password, rejection: None };
+                }
+                if let Some((failure, _)) = last.rejection.as_ref().filter(|(_, retry)| !retry.has_come()) {
+                    return Err(failure.clone());
+                }
+                let login = Login { user: user.clone(), password: last.password.clone() };
+                self.login_token(route, &login).await.inspect_err(|failure| {
+                    if failure.code() == Some(Code::Unauthenticated) {
+                        last.rejection = Some((failure.clone(), Moment::now() + PASSWORD_PAUSE));
+                    }
+                })?
             }
         };
         *credentials.kept() = Some((token.clone(), until));
+        if refused.is_some_and(|refused| *refused != token) {
+            self.rotation.note_replaced();
+        }
         Ok(token)
+    }
+
+    /// Logs in. Returns the token, and when to log in again.
+    async fn login_token(&self, route: Route, login: &Login) -> Result<(Secret, Option<Moment>), Failure> {
+        let (sent, patience) = (Moment::now(), self.attempt_timeout);
+        let late = |_| Err(timed_out(self.routes.endpoint(route), patience));
+        let done = tokio::time::timeout(patience, self.log_in(route, login)).await.unwrap_or_else(late);
+        let LoggedIn { token, valid_for } = done.map_err(without_effect)?;
+        // No wait begins with a token that ends before it.
+        Ok((token, Some(sent + valid_for.as_duration() / 10 * 9)))
     }
 
     async fn log_in(&self, route: Route, login: &Login) -> Result<LoggedIn, Failure> {

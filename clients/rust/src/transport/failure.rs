@@ -34,6 +34,16 @@ impl Failure {
         }
     }
 
+    pub(super) fn code(&self) -> Option<Code> {
+        let Failure::Problem { problem, .. } = self else { return None };
+        Some(problem.code)
+    }
+
+    /// Whether authentication failed: a 401, or a TLS handshake that either side rejected.
+    pub(super) fn is_rejection(&self) -> bool {
+        matches!(self, Failure::Unfit { is_tls: true, .. }) || self.code() == Some(Code::Unauthenticated)
+    }
+
     /// Whether it comes from the log, which knows all attempts under one key. What a node or a proxy refuses at its door
     /// says nothing of the attempts before.
     pub(super) fn is_of_the_log(&self) -> bool {

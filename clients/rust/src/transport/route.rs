@@ -15,6 +15,7 @@ use tokio_rustls::TlsConnector;
 use crate::Error;
 use crate::call::Call;
 use crate::names::Names;
+use crate::tls::Tls;
 
 /// How many routes were left before this one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,7 +32,7 @@ impl Route {
 pub(crate) struct Routes {
     /// Base URLs without a slash at the end; at least one.
     pub(crate) endpoints: Vec<String>,
-    tls: rustls::ClientConfig,
+    tls: Mutex<Tls>,
     names: Arc<Names>,
     connect_timeout: Duration,
     current: Mutex<Current>,
@@ -47,8 +48,14 @@ struct Current {
 }
 
 impl Routes {
-    pub(crate) fn new(endpoints: Vec<String>, tls: rustls::ClientConfig, connect_timeout: Duration) -> Self {
-        Self { endpoints, tls, names: Arc::default(), connect_timeout, current: Mutex::default() }
+    pub(crate) fn new(endpoints: Vec<String>, tls: Tls, connect_timeout: Duration) -> Self {
+        Self {
+            endpoints,
+            tls: Mutex::new(tls),
+            names: Arc::default(),
+            connect_timeout,
+            current: Mutex::default(),
+        }
     }
 
     pub(crate) fn endpoint(&self, route: Route) -> &str {
@@ -61,7 +68,7 @@ impl Routes {
 
     /// The same route, without its connections.
     pub(super) fn apart(&self) -> Self {
-        let apart = Self::new(self.endpoints.clone(), self.tls.clone(), self.connect_timeout);
+        let apart = Self::new(self.endpoints.clone(), self.tls().clone(), self.connect_timeout);
         apart.current().route = self.in_use();
         apart
     }
@@ -89,14 +96,38 @@ impl Routes {
         let url = url::Url::parse(self.endpoint(route)).ok().filter(|url| url.scheme() == "https")?;
         let (host, port) = (url.host_str()?.trim_matches(['[', ']']), url.port_or_known_default()?);
         let name = ServerName::try_from(host.to_owned()).ok()?;
+        let connector = TlsConnector::from(Arc::new(self.tls().config.clone()));
         let listen = async {
             let tcp = TcpStream::connect((host, port)).await?;
-            let mut stream = TlsConnector::from(Arc::new(self.tls.clone())).connect(name, tcp).await?;
+            let mut stream = connector.connect(name, tcp).await?;
             // Whoever has no objection hangs up then. Who has one may have already.
             let _ = stream.shutdown().await;
             stream.read(&mut [0]).await
         };
         Refusal::of(&tokio::time::timeout(self.connect_timeout, listen).await.ok()?.err()?)
+    }
+
+    /// Reloads the TLS files. If they have changed, later calls use new connections and the result is true.
+    pub(super) fn reload_tls(&self) -> bool {
+        let is_new = self.tls().reload();
+        if is_new {
+            let mut current = self.current();
+            *current = Current { route: current.route, ..Current::default() };
+        }
+        is_new
+    }
+
+    pub(super) fn has_tls_files(&self) -> bool {
+        self.tls().is_reloadable()
+    }
+
+    pub(super) fn has_client_certificate(&self) -> bool {
+        let tls = self.tls();
+        tls.is_reloadable() && tls.options.cert_file.is_some()
+    }
+
+    fn tls(&self) -> MutexGuard<'_, Tls> {
+        self.tls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
@@ -105,7 +136,7 @@ impl Routes {
 
     fn pool(&self) -> Result<reqwest::Client, Error> {
         reqwest::Client::builder()
-            .tls_backend_preconfigured(self.tls.clone())
+            .tls_backend_preconfigured(self.tls().config.clone())
             .dns_resolver(self.names.clone())
             .connect_timeout(self.connect_timeout)
             .redirect(reqwest::redirect::Policy::none())

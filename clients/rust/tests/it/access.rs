@@ -149,3 +149,49 @@ async fn each_operation_of_the_document_has_its_method() {
     let documented = operations("/v1/auth/");
     assert_eq!(asked, documented.iter().map(|it| it.replace("{name}", "a")).collect::<Vec<_>>());
 }
+
+#[tokio::test]
+async fn a_rejected_password_from_a_file_is_sent_once_and_its_successor_at_once() {
+    let server = Fake::start(|request| match request.header("authorization") {
+        Some(_) => Reply::json(200, STATUS),
+        None if String::from_utf8_lossy(&request.body).contains("right") => logged_in(1, "12h"),
+        None => Reply::problem(Code::Unauthenticated),
+    })
+    .await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "wrong").unwrap();
+    let auth = builder(&server).password_file("ann", file.path()).build().unwrap().auth();
+    for content in ["wrong", "", "wrong\n"] {
+        std::fs::write(&file, content).unwrap();
+        assert_eq!(auth.status().await.unwrap_err().code(), Some(Code::Unauthenticated));
+    }
+    std::fs::write(&file, "right").unwrap();
+    auth.status().await.unwrap();
+    assert_eq!(server.lines(), [LOGIN, LOGIN, "GET /v1/auth/status"]);
+}
+
+#[tokio::test]
+async fn a_token_file_is_reread_when_its_token_lacks_permission() {
+    let server = Fake::start(|request| match request.header("authorization") {
+        Some("Bearer new") => Reply::json(200, STATUS),
+        _ => Reply::problem(Code::PermissionDenied),
+    })
+    .await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "old").unwrap();
+    let auth = builder(&server).token_file(file.path()).build().unwrap().auth();
+    auth.status().await.unwrap_err();
+    std::fs::write(&file, "new").unwrap();
+    auth.status().await.unwrap();
+    assert_eq!(server.seen().len(), 3);
+}
+
+#[tokio::test]
+async fn a_proxy_that_decodes_slashes_is_named_as_the_likely_cause() {
+    let server = Fake::start(|_| Reply::problem(Code::RouteNotFound)).await;
+    let client = builder(&server).build().unwrap();
+    for (queue, has_hint) in [("team/jobs", true), ("jobs", false)] {
+        let error = client.queue(queue).send("x").await.unwrap_err();
+        assert_eq!(error.to_string().contains("a proxy has probably decoded"), has_hint, "{error}");
+    }
+}

@@ -111,6 +111,27 @@ async fn certificates_both_ways() {
     }
 }
 
+#[tokio::test]
+async fn replaced_files_are_loaded_once_they_fit_together() {
+    let (ours, foreign) = (Authority::new(), Authority::new());
+    let url = start(&ours).await;
+    let folder = tempfile::tempdir().unwrap();
+    let [ca, cert, key] = ["ca", "cert", "key"].map(|name| folder.path().join(name));
+    let [old, new] = [&foreign, &ours].map(|authority| authority.sign("client"));
+    let write = |file, text: String| std::fs::write(file, text).unwrap();
+    write(&ca, foreign.certificate.pem());
+    write(&cert, old.0.pem());
+    write(&key, old.1.serialize_pem());
+    let tls =
+        TlsOptions { ca_file: Some(ca.clone()), cert_file: Some(cert.clone()), key_file: Some(key.clone()) };
+    let client = Coracle::builder().endpoints([&url]).tls(tls).build().unwrap();
+    write(&ca, ours.certificate.pem());
+    write(&cert, new.0.pem());
+    assert!(matches!(client.version().await, Err(Error::Tls(_))));
+    write(&key, new.1.serialize_pem());
+    assert_eq!(client.version().await.unwrap().version, "9");
+}
+
 /// Programs delete such files after reading them, or give up the right to read them.
 #[test]
 fn the_end_of_a_runtime_needs_no_files() {
