@@ -73,11 +73,18 @@ async fn nohup_keeps_the_hangup_away() {
 
 /// A script starts `coracle … &` with SIGINT ignored.
 #[tokio::test]
-async fn sigint_is_passed_on_in_the_background_of_a_script() {
+async fn an_ignored_sigint_stays_ignored() {
     let scene = Scene::new().await;
-    let (mut lock, _) = scene.start_job("env --ignore-signal=INT coracle lock x -- ./job").await;
-    lock.signal(Signal::INT);
-    assert_eq!(lock.code().await, Some(130));
+    scene.script("server", SERVER);
+    let (mut leader, server) =
+        scene.start_job("env --ignore-signal=INT,QUIT coracle elect x -- ./server").await;
+    for signal in [Signal::INT, Signal::QUIT] {
+        leader.signal(signal);
+        send(server, signal);
+    }
+    leader.signal(Signal::TERM);
+    assert_eq!(leader.code().await, Some(0));
+    assert_eq!(scene.read("got"), "term\n");
 }
 
 #[tokio::test]

@@ -103,15 +103,15 @@ fn wait_for_input(gate: &UnixStream) -> io::Result<Option<OwnedFd>> {
     sent.next().map(|input| input.try_clone()).transpose()
 }
 
-/// Let the command feel the signals that we pass on, and those by which it asks for the terminal. Shells ignore some of
-/// them for `… &` in a script and for `$(…)`.
+/// Restores the default action of SIGTERM, which stops the command, and of the signals by which it asks for the terminal. Shells
+/// ignore the latter for `$(…)`.
 fn reset_signals() -> io::Result<()> {
-    use Signal::{SIGINT, SIGQUIT, SIGTERM, SIGTTIN, SIGTTOU};
+    use Signal::{SIGTERM, SIGTTIN, SIGTTOU};
     SigSet::empty().thread_set_mask()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let _entered = runtime.enter();
     for signal in &signals::ignored() {
-        if matches!(signal, SIGINT | SIGQUIT | SIGTERM | SIGTTIN | SIGTTOU) {
+        if matches!(signal, SIGTERM | SIGTTIN | SIGTTOU) {
             // Exec keeps "ignore", but turns a handler into the default.
             drop(tokio::signal::unix::signal((signal as i32).into())?);
         }

@@ -1,6 +1,7 @@
 //! The signals of a client command: blocked in all threads, and taken by one that does nothing else.
 //!
-//! There are no handlers. So a signal can still be given its usual effect, and what `nohup` ignores stays ignored.
+//! There are no handlers. So a signal can still be given its usual effect, and signals that were ignored at startup
+//! stay ignored: SIGHUP under `nohup`, SIGINT and SIGQUIT after `&` in a script.
 
 use std::future::Future;
 use std::sync::{Mutex, PoisonError};
@@ -35,8 +36,9 @@ pub fn start(job_control: bool) -> std::io::Result<()> {
     if job_control {
         taken.extend(SUSPENDING);
     }
-    if ignored().contains(SIGHUP) {
-        taken.remove(SIGHUP);
+    let ignored = ignored();
+    for signal in [SIGHUP, SIGINT, SIGQUIT].into_iter().filter(|signal| ignored.contains(*signal)) {
+        taken.remove(signal);
     }
     taken.thread_block()?;
     // Our parent may have left it blocked, and we would never hear that a command has ended.
