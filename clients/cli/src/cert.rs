@@ -2,6 +2,7 @@
 
 pub mod authority;
 pub mod file;
+mod issued;
 
 use std::path::{Path, PathBuf};
 
@@ -11,6 +12,7 @@ use coracle_tls::Secret;
 use self::authority::{Authority, Side};
 use self::file::Access;
 use crate::exit::Failure;
+use crate::output::Output;
 
 #[derive(Debug, Subcommand)]
 pub enum Cert {
@@ -38,10 +40,18 @@ pub enum Cert {
     /// Make the certificate of a client, which names its user
     #[command(after_help = "Example:\n  coracle cert client ann --days 90")]
     Client(Made),
-    /// Put a certificate on the revocation list of its authority
+    /// List the certificates that the two CAs have issued
+    #[command(after_help = "Examples:\n  coracle cert ls\n  coracle cert ls ann")]
+    Ls {
+        /// Only certificates with this name
+        name: Option<String>,
+        #[command(flatten)]
+        folder: Folder,
+    },
+    /// Revoke all valid certificates with a name, or the one certificate in a file
     #[command(after_help = "Examples:\n  coracle cert revoke ann\n  coracle cert revoke old/n1.pem")]
     Revoke {
-        /// Its name, or its file
+        /// The name of a client or node, or a certificate file
         certificate: String,
         #[command(flatten)]
         folder: Folder,
@@ -75,7 +85,7 @@ pub struct Made {
     /// How long it is valid; not longer than its authority
     #[arg(long, default_value_t = 365, value_parser = days())]
     days: u32,
-    /// Replace files of that name. The old certificate stays valid unless it was revoked before
+    /// Replace files of that name. The old certificate stays valid until it expires or is revoked
     #[arg(long)]
     force: bool,
 }
@@ -93,6 +103,14 @@ impl Made {
         let [nodes_list, clients_list] =
             [Side::Nodes, Side::Clients].map(|side| shown(dir, side.name(), "crl"));
         println!("{pem}\n{key}");
+        // The certificate is written, so a damaged revocation list must not fail the command.
+        let all = issued::list(dir).unwrap_or_default();
+        let valid = all.iter().filter(|it| it.name == *name && it.is_valid()).count();
+        if valid > 1 {
+            say!(
+                "{valid} certificates named {name} are now valid. `coracle cert ls {name}` lists their files, and `coracle cert revoke FILE` revokes one."
+            );
+        }
         say!("Valid until {until}. Use it so:");
         match side {
             Side::Nodes => say!(
@@ -112,7 +130,55 @@ fn shown(dir: &Path, name: &str, ending: &str) -> String {
     dir.join(format!("{name}.{ending}")).display().to_string()
 }
 
-pub fn run(cert: Cert) -> Result<(), Failure> {
+fn revoke(dir: &Path, target: &str) -> Result<(), Failure> {
+    let mut named = issued::list(dir)?;
+    named.retain(|it| it.name == target);
+    let serials = if named.is_empty() {
+        let files = [dir.join(format!("{target}.pem")), target.into()];
+        let Some(file) = files.iter().find(|file| file.exists()) else {
+            warn_if_incomplete(dir);
+            let reason = format!(
+                "no certificate is named {target}, and there is no such file; `coracle cert ls` lists them"
+            );
+            return Err(file::failed(dir, reason));
+        };
+        vec![authority::identify(dir, file)?]
+    } else {
+        // Expired ones too: a node whose clock is behind still accepts them.
+        named.iter().map(|it| (it.side, it.serial_bytes.clone())).collect()
+    };
+    for side in Side::BOTH {
+        let serials: Vec<_> = serials.iter().filter(|it| it.0 == side).map(|it| it.1.clone()).collect();
+        if serials.is_empty() {
+            continue;
+        }
+        let added = Authority::open(dir, side)?.revoke(&serials)?;
+        println!("{}", shown(dir, side.name(), "crl"));
+        let plural = if added == 1 { "" } else { "s" };
+        let earlier = match serials.len() - added {
+            0 => String::new(),
+            count => format!(" ({count} already revoked)"),
+        };
+        let flag = if side == Side::Nodes { "--peer-tls-crl" } else { "--tls-client-crl" };
+        say!(
+            "Revoked {added} certificate{plural}{earlier}. This takes effect on each node that has this file as its {flag}."
+        );
+    }
+    if !named.is_empty() {
+        warn_if_incomplete(dir);
+    }
+    Ok(())
+}
+
+fn warn_if_incomplete(dir: &Path) {
+    if !issued::is_complete(dir) {
+        say!(
+            "coracle: warning: these CAs are older than their record of certificates. A certificate that version 0.1.1 issued is unknown if its file was replaced or moved; revoke it with `coracle cert revoke FILE`"
+        );
+    }
+}
+
+pub fn run(output: &Output, cert: Cert) -> Result<(), Failure> {
     match cert {
         Cert::Authority { folder, days } => {
             for file in authority::create(&folder.dir, days)? {
@@ -124,14 +190,21 @@ pub fn run(cert: Cert) -> Result<(), Failure> {
         }
         Cert::Node { made, hosts } => made.issue(Side::Nodes, &hosts)?,
         Cert::Client(made) => made.issue(Side::Clients, &[])?,
-        Cert::Revoke { certificate, folder } => {
-            let named = folder.dir.join(format!("{certificate}.pem"));
-            let is_file = !named.exists() && Path::new(&certificate).exists();
-            let (side, list) =
-                authority::revoke(&folder.dir, if is_file { certificate.as_ref() } else { &named })?;
-            println!("{}", list.display());
-            let flag = if side == Side::Nodes { "--peer-tls-crl" } else { "--tls-client-crl" };
-            say!("It counts as revoked at each node that has this file as its {flag}.");
+        Cert::Revoke { certificate, folder } => revoke(&folder.dir, &certificate)?,
+        Cert::Ls { name, folder } => {
+            let mut all = issued::list(&folder.dir)?;
+            all.retain(|it| name.as_ref().is_none_or(|name| it.name == *name));
+            output.list(&all, &["NAME", "KIND", "STATUS", "EXPIRES", "FILE"], |it| {
+                let kind = if it.side == Side::Nodes { "node" } else { "client" };
+                vec![
+                    it.name.clone(),
+                    kind.to_owned(),
+                    it.status.to_owned(),
+                    it.expires.to_string(),
+                    it.file.clone(),
+                ]
+            })?;
+            warn_if_incomplete(&folder.dir);
         }
         Cert::Secret { file, .. } if file == Path::new("-") => println!("{}", Secret::draw()?),
         Cert::Secret { file, keep: true } if file.exists() => {}

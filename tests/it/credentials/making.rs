@@ -37,12 +37,47 @@ fn keys_are_private_and_nothing_is_replaced_in_silence() {
     refused("cert client nodes-ca --force", "name of an authority");
     refused("cert node n2 10.0.0.2:7070", "without scheme or port");
     refused("cert revoke nodes-ca", "is not revoked");
-    refused("cert revoke bob", "No such file");
+    refused("cert revoke bob", "no certificate is named bob");
     run(folder, "cert authority --dir other");
     refused("cert revoke coracle-certs/ann.pem --dir other", "no authority in other has signed it");
     assert_eq!(run(folder, "cert revoke n1").trim(), "coracle-certs/nodes-ca.crl");
     fs::copy(folder.join("other/nodes-ca.pem"), certs.join("nodes-ca.pem")).unwrap();
     refused("cert node n2 n2", "made for its key");
+}
+
+#[test]
+fn revoking_a_name_revokes_replaced_and_moved_certificates() {
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, certs) = (folder.path(), folder.path().join("coracle-certs"));
+    let statuses = |name: &str| -> Vec<String> {
+        let lines = run(folder, &format!("cert ls {name} -o ndjson"));
+        let status = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["status"].to_string();
+        let mut all: Vec<_> = lines.lines().map(status).map(|it| it.replace('"', "")).collect();
+        all.sort();
+        all
+    };
+    let revoke = |name| String::from_utf8(coracle(folder, ["cert", "revoke", name]).stderr).unwrap();
+    for line in
+        ["cert authority", "cert client bob", "cert client ann", "cert node n1 n1", "cert node n1 n1 --force"]
+    {
+        run(folder, line);
+    }
+    fs::rename(certs.join("n1.pem"), folder.join("given-away")).unwrap();
+    let said = revoke("n1");
+    assert!(said.contains("Revoked 2 certificates.") && !said.contains("warning"), "{said}");
+    assert!(revoke("n1").contains("Revoked 0 certificates (2 already revoked)"));
+
+    // What version 0.1.1 leaves behind.
+    fs::remove_dir_all(certs.join("issued")).unwrap();
+    fs::copy(certs.join("ann.pem"), folder.join("first")).unwrap();
+    run(folder, "cert client ann --force");
+    run(folder, "cert client ann --force");
+    assert!(revoke("first").contains("Revoked 1 certificate."));
+    assert_eq!(statuses("ann"), ["revoked", "valid", "valid"]);
+    let said = revoke("ann");
+    assert!(said.contains("Revoked 2 certificates (1 already") && said.contains("0.1.1"), "{said}");
+    assert_eq!(statuses("ann"), ["revoked"; 3]);
+    assert_eq!(statuses("bob"), ["valid"]);
 }
 
 /// Stopped as by its user, so that its nodes are.

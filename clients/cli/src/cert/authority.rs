@@ -20,6 +20,7 @@ use rcgen::{
 };
 
 use super::file::{self, Access, failed};
+use super::issued;
 use crate::exit::Failure;
 
 const DAY: u64 = 24 * 3600;
@@ -27,14 +28,16 @@ const DAY: u64 = 24 * 3600;
 const EARLY: u64 = 3600;
 
 /// Whom an authority signs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 pub enum Side {
+    #[serde(rename = "node")]
     Nodes,
+    #[serde(rename = "client")]
     Clients,
 }
 
 impl Side {
-    const BOTH: [Self; 2] = [Self::Nodes, Self::Clients];
+    pub const BOTH: [Self; 2] = [Self::Nodes, Self::Clients];
 
     /// Of its files.
     pub fn name(self) -> &'static str {
@@ -65,7 +68,7 @@ impl Side {
     }
 }
 
-fn now() -> Duration {
+pub fn now() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
@@ -88,6 +91,7 @@ pub fn create(dir: &Path, days: u32) -> Result<Vec<PathBuf>, Failure> {
     let all = Side::BOTH.map(|side| side.files(dir)).concat();
     file::vacant(&all, "a new authority needs another --dir")?;
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| failed(dir, error))?;
+    issued::create(dir)?;
     for side in Side::BOTH {
         let (key, [key_file, own, _]) = (KeyPair::generate()?, side.files(dir));
         let certificate = side.params(&key, now().as_secs() + u64::from(days) * DAY).self_signed(&key)?;
@@ -98,25 +102,18 @@ pub fn create(dir: &Path, days: u32) -> Result<Vec<PathBuf>, Failure> {
     Ok(all)
 }
 
-/// Put the certificate in this file on the list of whichever has signed it; answers who, and the list.
-pub fn revoke(dir: &Path, certificate: &Path) -> Result<(Side, PathBuf), Failure> {
+/// Returns the CA that has signed the certificate in this file, and the certificate's serial number.
+pub fn identify(dir: &Path, certificate: &Path) -> Result<(Side, Vec<u8>), Failure> {
     let shown = certificates(certificate, Role::Client)?;
     let facts = Facts::of(&shown[0]).filter(|facts| !facts.is_authority());
     let facts = facts.ok_or_else(|| {
         failed(certificate, "an authority is not revoked, but taken out of the nodes' files")
     })?;
     for side in Side::BOTH {
-        let [_, own, list] = side.files(dir);
+        let [_, own, _] = side.files(dir);
         let own = certificates(&own, Role::Client)?;
         if own.iter().filter_map(|one| Facts::of(one)).any(|one| facts.names_as_issuer(&one)) {
-            let authority = Authority::open(dir, side)?;
-            let before = Revoked::read(&list, &own)?;
-            let mut entries: Vec<_> = before.entries().collect();
-            if entries.iter().all(|(serial, _)| *serial != facts.serial) {
-                entries.push((facts.serial, now().as_secs()));
-            }
-            authority.write_list(&entries)?;
-            return Ok((side, list));
+            return Ok((side, facts.serial.to_vec()));
         }
     }
     Err(failed(certificate, format_args!("no authority in {} has signed it", dir.display())))
@@ -180,9 +177,31 @@ impl Authority {
         // Its serial number follows from its key.
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
+        // Recorded first, so that no certificate exists that cannot be revoked.
+        for side in Side::BOTH.into_iter().filter(|side| side.files(&self.dir)[1].exists()) {
+            issued::adopt(&self.dir, side)?;
+        }
+        let facts = Facts::of(certificate.der())
+            .ok_or_else(|| failed(&files[1], "cannot read the new certificate"))?;
+        issued::record(&self.dir, name, facts.serial, &certificate.pem())?;
         file::write(&files[0], &key.serialize_pem(), Access::Owner, replaces)?;
         file::write(&files[1], &certificate.pem(), Access::All, replaces)?;
         Ok(Instant::from_unix_ms(until * 1000))
+    }
+
+    /// Adds serial numbers to the revocation list. Returns how many were not on it yet.
+    pub fn revoke(&self, serials: &[Vec<u8>]) -> Result<usize, Failure> {
+        let [_, own, list] = self.side.files(&self.dir);
+        let before = Revoked::read(&list, &certificates(&own, Role::Client)?)?;
+        let mut entries: Vec<_> = before.entries().collect();
+        let known = entries.len();
+        for serial in serials {
+            if entries.iter().all(|(listed, _)| listed != serial) {
+                entries.push((serial, now().as_secs()));
+            }
+        }
+        self.write_list(&entries)?;
+        Ok(entries.len() - known)
     }
 
     /// Nothing writes it on a schedule, so it lasts as long as the authority.
