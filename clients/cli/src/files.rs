@@ -11,6 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::content_types;
+use crate::exclude::Filter;
 
 /// Content type of the key of an empty directory.
 pub const DIRECTORY: &str = "application/x-directory";
@@ -34,8 +35,8 @@ pub struct Tree {
     pub skipped: Vec<(PathBuf, &'static str)>,
 }
 
-/// Everything below `root`.
-pub fn walk(root: &Path, prefix: &[u8]) -> io::Result<Tree> {
+/// Everything below `root` that `filter` lets through.
+pub fn walk(root: &Path, prefix: &[u8], filter: &Filter) -> io::Result<Tree> {
     let mut tree = Tree::default();
     let top = root.canonicalize().map_err(|error| at(root, &error))?;
     // Each with those that led to it: a link to one of them is a circle.
@@ -50,7 +51,11 @@ pub fn walk(root: &Path, prefix: &[u8]) -> io::Result<Tree> {
             }
             empty = false;
             let mut key = [&base, item.file_name().as_bytes()].concat();
-            match look(&item, &top, &way).map_err(|error| at(&item.path(), &error))? {
+            let found = match filter.reason(&top, Path::new(OsStr::from_bytes(&key[prefix.len()..]))) {
+                Some(why) => Item::Skipped(why),
+                None => look(&item, &top, &way, filter).map_err(|error| at(&item.path(), &error))?,
+            };
+            match found {
                 Item::File(path, size) => tree.found.push(Found { path, key, size: Some(size) }),
                 Item::Folder(path) => {
                     key.push(b'/');
@@ -76,7 +81,7 @@ enum Item {
     Skipped(&'static str),
 }
 
-fn look(item: &fs::DirEntry, top: &Path, way: &[PathBuf]) -> io::Result<Item> {
+fn look(item: &fs::DirEntry, top: &Path, way: &[PathBuf], filter: &Filter) -> io::Result<Item> {
     let (name, mut path) = (item.file_name(), item.path());
     // Kubernetes keeps the versions of a mounted folder under such names, and links to them.
     if name.as_bytes().starts_with(b"..") {
@@ -90,6 +95,10 @@ fn look(item: &fs::DirEntry, top: &Path, way: &[PathBuf]) -> io::Result<Item> {
             Ok(target) => target,
             Err(_) => return Ok(Item::Skipped("a link that cannot be followed")),
         };
+    }
+    // A link must not bring in what is left out under its real name.
+    if let Some(why) = path.strip_prefix(top).ok().and_then(|real| filter.reason(top, real)) {
+        return Ok(Item::Skipped(why));
     }
     let metadata = fs::metadata(&path)?;
     Ok(if metadata.is_file() {
@@ -228,7 +237,7 @@ mod tests {
                     expect.insert(relative, *is_file);
                 }
             }
-            let tree = walk(root.path(), &prefix).unwrap();
+            let tree = walk(root.path(), &prefix, &Filter::default()).unwrap();
             prop_assert!(tree.skipped.is_empty());
             let mut seen = BTreeMap::new();
             for found in tree.found {
@@ -273,7 +282,7 @@ mod tests {
         ] {
             std::os::unix::fs::symlink(target, root.join(link)).unwrap();
         }
-        let tree = walk(&root, b"p/").unwrap();
+        let tree = walk(&root, b"p/", &Filter::default()).unwrap();
         let keys: Vec<_> = tree.found.iter().map(|found| String::from_utf8_lossy(&found.key)).collect();
         assert_eq!(keys, ["p/conf", "p/current/f", "p/releases/7/f"]);
         let skipped: Vec<_> = tree.skipped.into_iter().map(|(path, _)| path).collect();

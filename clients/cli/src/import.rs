@@ -12,6 +12,7 @@ use serde::Serialize;
 use crate::bytes_arg::{bytes, readable};
 use crate::connection::Connection;
 use crate::content_types::ContentTypes;
+use crate::exclude::Filter;
 use crate::exit::{ERROR, Failure};
 use crate::files::{DIRECTORY, Found, Tree, walk};
 use crate::import_steps::{self, Change};
@@ -20,12 +21,16 @@ use crate::progress::{Progress, size};
 pub const EXAMPLES: &str = "Examples:
   coracle kv import ./etc --prefix app/etc/
   coracle kv import /usr/share/doc --prefix doc/ --skip-too-large
+  coracle kv import ./checkout --prefix app/ --exclude '*.md' --exclude secrets/ --dry-run
 
 A file a/b becomes the key PREFIXa/b with the file's bytes; names may be any bytes. An empty directory becomes the
 key of its path with / at the end. Links are followed within DIR. Other links, special files and names that begin
 with .. are skipped and named. Content types are those that `kv export` noted, or that the keys have; modes and times
 are not kept. Only what differs is written, so a run that was interrupted can simply be repeated. Up to 128 changes
-that fit into a request of 4 MiB are one step: nobody sees a part of them.";
+that fit into a request of 4 MiB are one step: nobody sees a part of them.
+
+Version control metadata (.git, .hg, .svn and the like) is skipped and named too. An --exclude pattern without / matches
+a name at any depth, and one with / matches the path below DIR. A / at the end matches only directories.";
 
 #[derive(Debug, clap::Args)]
 pub struct Import {
@@ -40,6 +45,11 @@ pub struct Import {
     /// Leave out what is over the limits of the server, in place of refusing all
     #[arg(long)]
     skip_too_large: bool,
+    #[command(flatten)]
+    filter: Filter,
+    /// List the keys that would be written, and write nothing
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -57,10 +67,28 @@ struct Summary {
     revision: u64,
 }
 
+/// A write that `--dry-run` leaves undone.
+#[derive(Debug, Serialize)]
+struct Planned {
+    key: String,
+    bytes: usize,
+}
+
+impl Planned {
+    fn of(change: &Change) -> Self {
+        Self { key: readable(&change.key), bytes: change.value.bytes.len() }
+    }
+}
+
 pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
+    if args.dry_run && connection.curl {
+        return Err(Failure::Usage(
+            "--dry-run cannot be combined with --curl, which writes nothing either".into(),
+        ));
+    }
     let client = connection.client()?;
     let (kv, prefix) = (client.kv(), bytes(&args.prefix));
-    let Tree { mut found, skipped } = walk(&args.directory, prefix)?;
+    let Tree { mut found, skipped } = walk(&args.directory, prefix, &args.filter)?;
     for (path, why) in &skipped {
         say!("coracle: skipped: {why} path={}", readable(bytes(path.as_os_str())));
     }
@@ -90,6 +118,18 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
         })
         .buffered(args.parallel.into())
         .try_filter_map(futures::future::ok);
+    if args.dry_run {
+        let planned = changes.map_ok(|change| Planned::of(&change)).try_collect::<Vec<_>>().await?;
+        progress.finish();
+        say!(
+            "coracle: dry run, nothing was written would_write={} unchanged={}",
+            planned.len(),
+            found.len() - planned.len()
+        );
+        return connection
+            .output()
+            .list(&planned, &["KEY", "BYTES"], |it| vec![it.key.clone(), it.bytes.to_string()]);
+    }
     let written = import_steps::write(connection, &client, changes, args.parallel.into()).await?;
     if connection.curl {
         return Ok(());

@@ -29,6 +29,7 @@ mod election;
 mod environment;
 mod ephemeral;
 mod events;
+mod exclude;
 mod exit;
 mod export;
 mod fence;

@@ -148,3 +148,30 @@ async fn each_command_works_with_the_least_rule() {
     crate::supervisor::scene::eventually("a refusal would show", || log().contains("permission_denied"))
         .await;
 }
+
+#[tokio::test]
+async fn an_import_skips_version_control_and_excluded_files() {
+    let scene = Scene::new().await;
+    run(
+        &scene,
+        "mkdir -p d/.git d/sub/.hg d/keys d/CVS; ln -s .git/config d/link
+        for f in .git/config sub/.hg/hgrc sub/.git sub/a.bak sub/keys keys/k CVS/ann app.yml; do echo 1 >d/$f; done",
+    );
+    let import = "c kv import d --prefix p/ --exclude '*.bak' --exclude keys/";
+    let keys = "p/CVS/ann\np/app.yml\np/sub/keys\n";
+    prints(
+        &scene,
+        &[
+            (&format!("{import} --dry-run -o raw"), keys),
+            ("c kv ls p/ -o raw", ""),
+            (
+                &format!("fails {import}"),
+                "…version control…path=d/.git\n…--exclude path=d/keys\n…path=d/link\n…",
+            ),
+            ("c kv ls p/ -o raw", keys),
+            (&format!("{import} --dry-run -o raw"), ""),
+            (&format!("{import} --dry-run -o raw --include-vcs --exclude /sub"), "p/.git/config\np/link\n"),
+            ("fails c kv put k -oraw </dev/null", "…warning: no value was given…"),
+        ],
+    );
+}
