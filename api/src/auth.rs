@@ -36,7 +36,7 @@ impl Secret {
         Self(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(random)))
     }
 
-    /// The one line of a file as people save it: without a byte-order mark and line ends.
+    /// The one line of a file as people save it: without a byte-order mark, line ends and blank lines.
     ///
     /// # Errors
     /// It cannot be read, or is not one line of UTF-8. The error quotes none of it.
@@ -49,7 +49,14 @@ impl Secret {
             _ if bytes.len() > BYTES => "it is longer than 16 KiB",
             None => "it is not UTF-8",
             Some("") => "it is empty",
-            Some(text) if text.contains(['\r', '\n']) => "it has several lines",
+            Some(text) if text.contains(['\r', '\n']) => {
+                let mut lines = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
+                match (lines.next(), lines.next()) {
+                    (None, _) => "it is empty",
+                    (Some(line), None) => return Ok(Self(line.to_owned())),
+                    _ => "it has several lines",
+                }
+            }
             Some(text) => return Ok(Self(text.to_owned())),
         };
         Err(io::Error::new(io::ErrorKind::InvalidData, wrong))
@@ -248,10 +255,12 @@ mod tests {
 
     #[test]
     fn a_file_is_read_as_people_save_it() {
-        for saved in ["cor_a", "cor_a\n", "\u{feff}cor_a\r\n\r\n", "\n cor_a\t\n"] {
+        for saved in
+            ["cor_a", "cor_a\n", "\u{feff}cor_a\r\n\r\n", "\n cor_a\t\n", "cor_a\n  \n", "\t\r\ncor_a\r\n "]
+        {
             assert_eq!(Secret::read_token(saved.as_bytes()).unwrap().0, "cor_a");
         }
-        assert_eq!(Secret::read(&b" a b \r\n"[..]).unwrap().0, " a b ");
+        assert_eq!(Secret::read(&b" a b \r\n \r\n"[..]).unwrap().0, " a b ");
         for (saved, why) in [
             (&b"\r\n"[..], "empty"),
             (b"  ", "one word"),

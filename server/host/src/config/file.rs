@@ -6,6 +6,8 @@ use std::path::Path;
 use super::layers::short;
 use super::{ConfigError, SETTINGS};
 
+const KINDS: &str = "a setting is a text, a number or a list of texts";
+
 /// Its keys as names of settings, with their values as text; a list becomes a comma-separated text.
 pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
     let bytes = std::fs::read(path)
@@ -25,13 +27,20 @@ fn values(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
         let text = match &value {
             toml::Value::Table(_) => Err("there are no sections, all settings stand at the top"),
             toml::Value::Array(items) if is_single && items.len() > 1 => Err("one value, not a list"),
-            _ => plain(&value).ok_or("a setting is a text, a whole number or a list of texts"),
+            toml::Value::Float(_) | toml::Value::Datetime(_) => as_written(&text, &key).ok_or(KINDS),
+            _ => plain(&value).ok_or(KINDS),
         };
         if values.insert(name, text.map_err(|reason| format!("{reason} name={key}"))?).is_some() {
             return Err(format!("given twice, with - and with _ name={key}"));
         }
     }
     Ok(values)
+}
+
+/// The source text of a value, so that `name = 1.10` does not become `1.1`.
+fn as_written(text: &str, key: &str) -> Option<String> {
+    let table = toml::de::DeTable::parse(text).ok()?;
+    text.get(table.get_ref().get(key)?.span()).map(str::to_owned)
 }
 
 fn plain(value: &toml::Value) -> Option<String> {

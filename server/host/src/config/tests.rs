@@ -80,7 +80,7 @@ fn bad_configurations_are_refused_with_the_setting_named() {
         (&[], Some("[server]\nname = 'a'"), "no sections"),
         (&[], Some("data = ['a', 'b']"), "not a list"),
         (&[], Some("peer-listen = 1\npeer_listen = 2"), "given twice"),
-        (&[], Some("listen = 1.5"), "a setting is a text, a whole number or a list of texts name=listen"),
+        (&[], Some("listen = [1.5]"), "a setting is a text, a number or a list of texts name=listen"),
         (&[], Some("listen = "), "not a configuration file"),
         (&[("listen", "here")], None, "bad value for listen from flag: not an address"),
         (&[("quota", "-1")], None, "bad value for quota"),
@@ -100,6 +100,15 @@ fn bad_configurations_are_refused_with_the_setting_named() {
         let error = load(flags, &[], file).expect_err(expect).to_string();
         assert!(error.contains(expect), "{error} should contain {expect}");
     }
+}
+
+#[test]
+fn a_decimal_number_needs_no_quotes() {
+    let values = |file| {
+        let config = load(&[], &[], Some(file)).unwrap();
+        config.values().into_iter().map(|(_, value, _)| value).collect::<Vec<_>>()
+    };
+    assert_eq!(values("otlp_sample = 0.25\nname = 1.10"), values("otlp_sample = '0.25'\nname = '1.10'"));
 }
 
 #[test]
