@@ -2,6 +2,9 @@
 #
 #   docker compose -f deploy/container/compose.yaml -p coracle up --build --wait
 #   docker compose -p coracle cp n1:/var/lib/coracle/admin.token .
+#
+# The members advertise http://n1:7070 and so on. For clients on the host that follow the member list, such as Patroni,
+# give each node CORACLE_ADVERTISE_URL with its published port, for example http://localhost:7170.
 
 x-image: &image
   build:

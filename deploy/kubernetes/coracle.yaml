@@ -45,6 +45,7 @@ spec:
   serviceName: coracle-peers
   # The first pod alone never gets ready. An update takes one pod at a time, also while another is down.
   podManagementPolicy: Parallel
+  # With Parallel, some Kubernetes versions ignore this in a rollout. CORACLE_SHUTDOWN_DELAY does not depend on it.
   minReadySeconds: 5
   selector:
     matchLabels: {app.kubernetes.io/name: coracle}
@@ -144,6 +145,7 @@ spec:
         # A cluster that was founded without it goes on; no new one is. The mode is 0440.
         - name: secrets
           secret: {secretName: coracle, optional: true, defaultMode: 288}
+  # Cannot be changed in place: see "More memory and storage" in docs/INSTALLING.md.
   volumeClaimTemplates:
     - metadata:
         name: data
