@@ -14,6 +14,7 @@ use crate::chunk;
 use crate::command::{Principal, Settings};
 use crate::epoch::Epoch;
 use crate::hash;
+use crate::history::History;
 use crate::idempotency::former::{Kept, ReplyChange};
 use crate::idempotency::{Saved, SavedRow};
 use crate::ids::{Incarnation, Key, Revision, Timestamp};
@@ -22,6 +23,7 @@ use crate::lineage::Lineage;
 use crate::record::{Change, Record};
 use crate::reply::Reply;
 use crate::store::State;
+use crate::tombstones::{self, Tombstone};
 
 /// Tables of a checkpoint. The number is part of the disk format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +33,7 @@ pub enum Table {
     Head = 0,
     /// Key → record.
     Keys = 1,
-    /// First revision of a chunk (8 bytes, big endian) → encoded changes. A chunk is written once.
+    /// First revision of a chunk (8 bytes, big endian) → encoded changes. A chunk is written once. Then the tombstones.
     Changes = 2,
     /// Remembered replies, many a row; of former levels principal and idempotency key → reply. Then the askers of claims.
     Replies = 3,
@@ -91,6 +93,7 @@ pub struct Delta {
     changes: Vec<Arc<Change>>,
     /// Rows that are in no change.
     leases: Vec<(Key, Option<Arc<Record>>)>,
+    tombstones: Vec<(Key, Option<Tombstone>)>,
     former_replies: Vec<ReplyChange>,
     replies: Vec<SavedRow>,
     /// Chunks (by first revision) that compaction has made needless.
@@ -127,6 +130,7 @@ impl Delta {
         let Self {
             changes,
             leases,
+            tombstones,
             former_replies,
             replies,
             forgotten_chunks,
@@ -136,7 +140,8 @@ impl Delta {
             compacted: _,
             dirty: _,
         } = self;
-        changes.len() + leases.len() + former_replies.len() + replies.len() + forgotten_chunks.len() > 0
+        let history = changes.len() + forgotten_chunks.len() + tombstones.len();
+        history + leases.len() + former_replies.len() + replies.len() > 0
     }
 
     /// The parts in the order in which they were taken.
@@ -177,6 +182,7 @@ struct DeltaRows<'a> {
     head: Option<&'a [u8]>,
     keys: btree_map::IntoIter<&'a Key, Option<&'a Arc<Record>>>,
     chunks: btree_map::IntoIter<Revision, Option<&'a [Arc<Change>]>>,
+    tombstones: btree_map::IntoIter<&'a Key, Option<Tombstone>>,
     former_replies: btree_map::IntoIter<Vec<u8>, Option<&'a Kept>>,
     replies: btree_map::IntoIter<&'a [u8], Option<&'a Saved>>,
     key: Vec<u8>,
@@ -202,6 +208,11 @@ impl<'a> DeltaRows<'a> {
                 chunks.insert(chunk[0].revision, Some(chunk));
             }
         }
+        let mut tombstones = BTreeMap::new();
+        for (key, tombstone) in delta.parts().flat_map(|part| &part.tombstones) {
+            tombstones.insert(key, *tombstone);
+            turn();
+        }
         let mut former_replies = BTreeMap::new();
         for change in delta.parts().flat_map(|part| &part.former_replies) {
             former_replies.insert(reply_key(&change.principal, &change.key), change.kept.as_ref());
@@ -213,6 +224,7 @@ impl<'a> DeltaRows<'a> {
             head: delta.dirty.then_some(&delta.head),
             keys: keys.into_iter(),
             chunks: chunks.into_iter(),
+            tombstones: tombstones.into_iter(),
             former_replies: former_replies.into_iter(),
             replies: replies.into_iter(),
             key: Vec::new(),
@@ -239,6 +251,10 @@ impl RowCursor for DeltaRows<'_> {
                 &buffer[..]
             });
             return Some((Table::Changes, key_buffer, value));
+        }
+        if let Some((key, tombstone)) = self.tombstones.next() {
+            *key_buffer = tombstones::row_key(key);
+            return Some((Table::Changes, key_buffer, tombstone.map(|it| encode(it, buffer))));
         }
         if let Some((key, kept)) = self.former_replies.next() {
             *key_buffer = key;
@@ -291,7 +307,14 @@ impl Unsaved {
 impl State {
     /// Forget history up to `target`, but never what has not happened; at most one slice of it.
     pub(crate) fn compact(&mut self, target: Revision) {
-        self.history.compact(target.min(self.revision));
+        let Self { history, tombstones, level, .. } = self;
+        history.compact(target.min(self.revision), |change| {
+            if *level >= Level::SEVEN {
+                tombstones.record(change);
+            } else {
+                tombstones.since = change.revision;
+            }
+        });
         let compacted = self.history.compacted();
         while let Some((first, last)) = self.unsaved.chunks.front().copied()
             && last <= compacted
@@ -306,6 +329,11 @@ impl State {
         while self.history.compacted() < self.revision {
             self.compact(self.revision);
         }
+    }
+
+    /// Continues at a later revision, with an empty history. Nothing is known about the revisions in between.
+    pub(crate) fn jump_to(&mut self, revision: Revision) {
+        (self.revision, self.history, self.tombstones.since) = (revision, History::after(revision), revision);
     }
 
     pub(crate) fn take_delta(&mut self) -> Delta {
@@ -329,6 +357,7 @@ impl State {
             head,
             changes,
             leases,
+            tombstones: self.tombstones.take_unsaved(),
             former_replies,
             replies,
             forgotten_chunks,
@@ -358,6 +387,8 @@ impl State {
             chunk::encode(chunk, &mut value);
             rows.push(row(Table::Changes, chunk[0].revision.0.to_be_bytes().to_vec(), value));
         }
+        let tombstones = self.tombstones.iter();
+        rows.extend(tombstones.map(|(key, it)| row(Table::Changes, tombstones::row_key(key), encoded(it))));
         let mut replies: Vec<Row> = self
             .replies
             .former
@@ -392,6 +423,7 @@ impl State {
             floor: Some(self.floor).filter(|floor| floor.0 > 0),
             incarnation: self.incarnation,
             lineage: Some(self.lineage.clone()).filter(|lineage| *lineage != Lineage::default()),
+            tombstones_since: Some(self.tombstones.since).filter(|_| self.level >= Level::SEVEN),
         };
         let mut bytes = vec![self.level.0];
         minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");
@@ -438,6 +470,9 @@ pub(crate) struct Head {
     pub incarnation: Option<(Incarnation, Revision)>,
     #[n(13)]
     pub lineage: Option<Lineage>,
+    /// The revision after which the tombstones are complete. Absent below level 7, where it is `compacted`.
+    #[n(14)]
+    pub tombstones_since: Option<Revision>,
 }
 
 /// The value of a reply row.

@@ -12,7 +12,6 @@ use minicbor::{Decode, Encode};
 use crate::apply::Entry;
 use crate::command::Comparison;
 use crate::epoch::Epoch;
-use crate::history::History;
 use crate::ids::{Family, Key, Millis, Revision, SessionId, Timestamp, Value};
 use crate::record::{Cause, Record};
 use crate::reply::{Outcome, Refusal};
@@ -248,7 +247,7 @@ impl Entry<'_> {
                     state.advance(Box::default());
                 } else if to > state.revision {
                     state.forget_history();
-                    (state.revision, state.history) = (to, History::after(to));
+                    state.jump_to(to);
                 }
             }
         }

@@ -115,8 +115,8 @@ impl History {
         self.changes.push_back(change);
     }
 
-    /// Forget changes up to and including `target`, one slice of them.
-    pub fn compact(&mut self, target: Revision) {
+    /// Forget changes up to and including `target`, one slice of them, and pass each to `forgotten`.
+    pub fn compact(&mut self, target: Revision, mut forgotten: impl FnMut(&Change)) {
         let mut events = 0;
         for _ in 0..COMPACT_SLICE {
             if events >= COMPACT_SLICE || self.changes.front().is_none_or(|change| change.revision > target) {
@@ -129,6 +129,7 @@ impl History {
                     self.forget_left(id);
                 }
             }
+            forgotten(&change);
             events += change.events.len();
             self.compacted = change.revision;
         }

@@ -21,6 +21,7 @@ use crate::program::Program;
 use crate::record::{Change, Record};
 use crate::session::Session;
 use crate::store::{State, Store};
+use crate::tombstones::{self, Tombstones};
 
 /// Why rows do not make a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +63,7 @@ pub struct Loader {
     head: Option<(Level, Head, Vec<u8>)>,
     keys: Vec<(Key, Arc<Record>)>,
     chunks: Vec<Vec<Change>>,
+    tombstones: Tombstones,
     former_replies: Vec<(Principal, Arc<str>, Kept)>,
     replies: Replies,
     claims: Claims,
@@ -71,7 +73,8 @@ impl Loader {
     #[must_use]
     pub fn new(program: Box<dyn Program>) -> Self {
         let (former_replies, replies, claims) = (Vec::new(), Replies::default(), Claims::default());
-        Self { program, head: None, keys: Vec::new(), chunks: Vec::new(), former_replies, replies, claims }
+        let (keys, chunks, tombstones) = (Vec::new(), Vec::new(), Tombstones::default());
+        Self { program, head: None, keys, chunks, tombstones, former_replies, replies, claims }
     }
 
     /// Take one row.
@@ -100,6 +103,9 @@ impl Loader {
             Table::Keys => {
                 let key = Key::from_bytes(key).ok_or("a key without a family")?;
                 self.keys.push((key, Arc::new(minicbor::decode(value).map_err(unreadable)?)));
+            }
+            Table::Changes if tombstones::is_row(key) => {
+                self.tombstones.load(key, value).ok_or("an unreadable tombstone")?;
             }
             Table::Changes => {
                 let shared = |key: &Key, at: Revision| {
@@ -146,10 +152,12 @@ impl Loader {
             floor: head.floor.unwrap_or_default(),
             keys: Keys::build(self.keys),
             history: History::after(head.compacted),
+            tombstones: self.tombstones,
             replies: self.replies,
             claims: self.claims,
             ..State::default()
         };
+        state.tombstones.since = head.tombstones_since.unwrap_or(head.compacted);
         let expected = u128::from_be_bytes(*head.hash);
         let actual = state.hash();
         if actual != expected {

@@ -10,7 +10,6 @@ use crate::apply::{Entry, change};
 use crate::claim;
 use crate::command::{Action, OnExpire, Operation, Principal};
 use crate::epoch::Epoch;
-use crate::history::History;
 use crate::ids::{Family, Key, Millis, SessionId};
 use crate::level::Level;
 use crate::lineage::{Lineage, Pending, Predecessor};
@@ -79,8 +78,8 @@ pub(crate) fn begin_pending(state: &mut State, program: &dyn Program, epoch: Epo
     };
     let epoch = epoch.min(Epoch::LAST).max(state.next_epoch());
     state.lost.push((state.revision, epoch));
-    (state.epoch, state.revision) = (epoch, epoch.start());
-    state.history = History::after(state.revision);
+    state.epoch = epoch;
+    state.jump_to(epoch.start());
 
     let is_of_keys = |session: &Arc<Session>| {
         session.private && state.sessions.attached(session.id).iter().all(|key| key.family() == Family::KV)

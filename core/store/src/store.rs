@@ -18,6 +18,7 @@ use crate::mvcc::{Keys, Written};
 use crate::program::Program;
 use crate::record::{Change, Event, Record};
 use crate::session::{Session, Sessions};
+use crate::tombstones::Tombstones;
 use crate::trace::Trace;
 use crate::txn::View;
 
@@ -45,6 +46,7 @@ pub struct State {
     pub(crate) sessions: Sessions,
     pub(crate) policy: Policy,
     pub(crate) history: History,
+    pub(crate) tombstones: Tombstones,
     pub(crate) replies: Replies,
     pub(crate) claims: Claims,
     pub(crate) unsaved: Unsaved,

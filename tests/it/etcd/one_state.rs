@@ -1,8 +1,8 @@
 //! What etcd's programs write is what everybody else reads, and the other way round.
 
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait::PATIENCE;
-use serde_json::json;
+use coracle_tests::wait::{PATIENCE, until};
+use serde_json::{Value, json};
 
 use super::{b64, has_keys, number, put, refused, v3, watch};
 
@@ -103,4 +103,41 @@ async fn no_compaction_ends_a_quiet_watch() {
     http.post("/v1/maintenance/compact?revision=4", "").expect(200).await;
     put(http, "quiet", "now", 0).await;
     assert_eq!(frames.next().await.unwrap()["result"]["events"][0]["kv"]["mod_revision"], "5");
+}
+
+/// etcd's Go client resumes a watch that has had no event at the revision of its creation.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quiet_watch_resumes_after_automatic_compaction_and_a_restart() {
+    let mut cluster = Cluster::start_with(1, &["--history-count", "2"]).await;
+    let http = cluster.nodes[0].http().clone();
+    put(&http, "gone/a", "1", 0).await;
+    let created_at = put(&http, "conf/a", "1", 0).await;
+    v3(&http, "kv/deleterange", json!({"key": b64("gone/a")})).await;
+    for value in ["a", "b", "c", "d"] {
+        put(&http, "other", value, 0).await;
+    }
+    let is_compacted = async || {
+        let read = http.get(&format!("/v1/kv/other?revision={}", created_at + 2)).send().await;
+        (read.status == 410).then_some(())
+    };
+    until("the history is compacted", is_compacted).await;
+    cluster.nodes[0].stop().await;
+    cluster.nodes[0].restart().await;
+
+    let range = |name: &str| json!({"key": b64(&format!("{name}/")), "range_end": b64(&format!("{name}0"))});
+    let with = |mut request: Value, field: &str| {
+        request[field] = created_at.into();
+        request
+    };
+    let resume = |name| [json!({"create_request": with(range(name), "start_revision")})];
+    let mut frames = watch(&http, &resume("conf")).await;
+    let newest = put(&http, "conf/b", "2", 0).await;
+    for revision in [created_at, newest] {
+        let events = &frames.next().await.unwrap()["result"]["events"];
+        assert_eq!((number(&events[0]["kv"]["mod_revision"]), events.get(1)), (revision, None));
+    }
+    assert_eq!(v3(&http, "kv/range", with(range("conf"), "revision")).await["count"], "1");
+
+    assert_eq!(watch(&http, &resume("gone")).await.next().await.unwrap()["result"]["canceled"], true);
+    assert!(refused(&http, "kv/range", with(range("gone"), "revision"), 400).await.contains("compacted"));
 }

@@ -5,6 +5,7 @@ use coracle_store::{Delta, Row, RowSource};
 mod access;
 mod commands;
 mod etcd;
+mod gaps;
 mod golden;
 mod incarnation;
 mod model;

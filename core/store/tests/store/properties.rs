@@ -31,27 +31,26 @@ fn load<'a>(rows: impl Iterator<Item = (Table, &'a [u8], &'a [u8])>) -> Store {
     loader.finish().expect("a whole store")
 }
 
-type Disk = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
+pub type Disk = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
-fn write(disk: &mut Disk, delta: &Delta) {
+pub fn write(disk: &mut Disk, delta: &Delta) {
     let rows = rows_of(delta);
     assert!(rows == rows_of(delta), "the same rows when it is gone through again");
     assert_eq!(delta.is_empty(), rows.is_empty());
     assert!(rows.is_sorted_by(|a, b| (a.table, &a.key) < (b.table, &b.key)), "in order, one row a key");
     for Row { table, key, value } in rows {
+        let is_chunk = table == Table::Changes && key[0] == 0;
         match value {
             Some(value) => {
                 let before = disk.insert((table, key), value);
-                assert!(table != Table::Changes || before.is_none(), "a chunk is written once");
+                assert!(!is_chunk || before.is_none(), "a chunk is written once");
             }
-            None => assert!(
-                disk.remove(&(table, key)).is_some() || table == Table::Keys || table == Table::Replies
-            ),
+            None => assert!(disk.remove(&(table, key)).is_some() || !is_chunk),
         }
     }
 }
 
-fn load_disk(disk: &Disk) -> Store {
+pub fn load_disk(disk: &Disk) -> Store {
     load(disk.iter().map(|((table, key), value)| (*table, &key[..], &value[..])))
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use coracle_api::Code;
 use coracle_store::etcd::{Ask, Found, Gathering, Keys, Query, Step, Transacted, Transaction, farthest};
+use coracle_store::gap::{Gap, GapCheck};
 use coracle_store::{Family, Key, Outcome, Record, Revision, Selection, Store};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
@@ -29,7 +30,25 @@ pub async fn range(
     is_local: bool,
 ) -> Result<(Found, Revision), Fault> {
     settle(app, caller, &query.keys.selection(), is_local).await?;
-    find(app, query).await
+    match query.at {
+        Some(at) if at < app.node.read(Store::compact_revision) => {
+            let at = Box::pin(same_state_later(app, &query.keys, at)).await;
+            find(app, &Query { at: Some(at), ..query.clone() }).await
+        }
+        _ => find(app, query).await,
+    }
+}
+
+/// A retained revision at which the keys were the same as at the compacted revision `at`. Returns `at` if there is none.
+async fn same_state_later(app: &App, keys: &Keys, at: Revision) -> Revision {
+    let Some(mut check) = GapCheck::new(&keys.selection(), at) else { return at };
+    loop {
+        match app.node.read(|store| check.step(store)) {
+            Gap::Unfinished => tokio::task::yield_now().await,
+            Gap::Changed => return at,
+            Gap::Unchanged { until, .. } => return until,
+        }
+    }
 }
 
 /// The same by what this node has.

@@ -2,11 +2,14 @@
 //!
 //! Once it has been at the end it is live: the node then says which revision is the first that concerns it, and it passes
 //! all before that unread. So a quiet watch costs nothing, and no compaction ends it.
+//!
+//! A watch that starts in compacted history continues if its range has not changed there, and no client has compacted.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use coracle_raft::node::Watch;
+use coracle_store::gap::{Gap, GapCheck};
 use coracle_store::{Change, Event, Revision, Store};
 
 use super::Wanted;
@@ -24,6 +27,8 @@ pub struct Watcher {
     is_live: bool,
     /// It was begun before the floor.
     is_too_old: bool,
+    /// Runs while the next revision is compacted.
+    gap: Option<Box<GapCheck>>,
     /// Since the last beat.
     was_told: bool,
     _place: Admitted,
@@ -45,10 +50,8 @@ impl Watcher {
         let (newest, floor) = app.node.read(|store| (store.revision(), store.floor()));
         let after = wanted.from.map_or(newest, |from| Revision(from.0.saturating_sub(1)));
         let is_too_old = after.next() < floor;
-        Ok((
-            Self { wanted, watch, waker, after, is_live: false, is_too_old, was_told: false, _place: place },
-            newest,
-        ))
+        let (is_live, gap, was_told) = (false, None, false);
+        Ok((Self { wanted, watch, waker, after, is_live, is_too_old, gap, was_told, _place: place }, newest))
     }
 
     /// Whether a revision is one that it has asked for, or a later one.
@@ -72,9 +75,8 @@ impl Watcher {
                 self.after = self.after.max(Revision(first.0 - 1));
             }
         }
-        let changes = match app.node.read(|store| self.changes(store, upto)) {
-            Ok(changes) => changes,
-            Err(oldest) => return Looked::Gone(oldest),
+        let Some(changes) = app.node.read(|store| self.changes(store, upto)) else {
+            return app.node.read(|store| self.cross_gap(store));
         };
         let of = |change: &'_ Arc<Change>| {
             let events = change.events.iter().filter(|event| self.wants(event));
@@ -85,15 +87,34 @@ impl Watcher {
         Looked::Found(events, self.after)
     }
 
+    /// Takes one step across compacted revisions.
+    fn cross_gap(&mut self, store: &Store) -> Looked {
+        let from = self.after.next();
+        self.is_live = false;
+        if self.gap.is_none() {
+            self.gap = GapCheck::new(&self.wanted.selection, from).map(Box::new);
+        }
+        match self.gap.as_mut().map_or(Gap::Changed, |check| check.step(store)) {
+            Gap::Unfinished => Looked::Found(Vec::new(), self.after),
+            Gap::Changed => Looked::Gone(store.floor().max(store.compact_revision().next())),
+            Gap::Unchanged { events, until } => {
+                (self.gap, self.after) = (None, until);
+                let wanted = events.into_iter().filter(|event| self.wants(event));
+                let events: Vec<_> = wanted.map(|event| (from, event)).collect();
+                self.was_told |= !events.is_empty();
+                Looked::Found(events, from)
+            }
+        }
+    }
+
     fn wants(&self, event: &Event) -> bool {
         let Wanted { selection, puts, deletes, .. } = &self.wanted;
         selection.contains(&event.key) && if event.record.is_some() { *puts } else { *deletes }
     }
 
-    /// The next changes that concern it; it is behind them then.
-    fn changes(&mut self, store: &Store, upto: Option<Revision>) -> Result<Vec<Arc<Change>>, Revision> {
-        let all = store.changes_after(self.after).ok().filter(|_| !self.is_too_old);
-        let all = all.ok_or_else(|| store.floor().max(store.compact_revision().next()))?;
+    /// The next changes that concern it; it is behind them then. `None` if they are compacted.
+    fn changes(&mut self, store: &Store, upto: Option<Revision>) -> Option<Vec<Arc<Change>>> {
+        let all = store.changes_after(self.after).ok().filter(|_| !self.is_too_old)?;
         let (mut changes, mut seen, mut bytes) = (Vec::new(), 0, 0);
         for change in all.take_while(|change| upto.is_none_or(|upto| change.revision <= upto)) {
             if change.events.iter().any(|event| self.wants(event)) {
@@ -110,6 +131,6 @@ impl Watcher {
             }
         }
         self.is_live = self.after >= store.revision();
-        Ok(changes)
+        Some(changes)
     }
 }

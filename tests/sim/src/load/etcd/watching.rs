@@ -5,7 +5,7 @@ use std::time::Duration;
 use coracle_app::etcd::watch::{Told, Wanted, Watches};
 use coracle_app::{App, Caller};
 use coracle_store::etcd::{Ask, Keys};
-use coracle_store::{Action, Event, Revision};
+use coracle_store::{Action, Cause, Event, Revision};
 use tokio::time::{interval, timeout};
 
 use super::{FOLDER, SUBJECT, all};
@@ -107,8 +107,17 @@ impl Known {
             .flat_map(|change| change.events.iter().map(|event| (change.revision, event.clone())))
             .filter(|(_, event)| selection.contains(&event.key))
             .collect();
+        // A compacted revision is rebuilt from the keys: in key order, and without what they were before.
+        let is_rebuilt = || {
+            let rebuilt = |(at, event): &(Revision, Event)| {
+                (*at, Event { previous: None, cause: Cause::Command, ..event.clone() })
+            };
+            let mut rebuilt: Vec<_> = real.iter().map(rebuilt).collect();
+            rebuilt.sort_by(|a, b| a.1.key.cmp(&b.1.key));
+            upto == after.next() && upto <= ledger.compacted() && events == rebuilt
+        };
         ensure!(
-            upto >= after && events == real,
+            upto >= after && (events == real || is_rebuilt()),
             rule,
             SUBJECT,
             "from {after} to {upto}: {events:?} for {real:?}"
