@@ -151,6 +151,36 @@ async fn leadership_is_handed_over_on_request_and_on_sigterm() {
     check::holds(&history, &log);
 }
 
+/// A rolling update moves on as soon as `/readyz` returns 200.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ready_node_has_its_new_addresses_recorded() {
+    let mut cluster = Cluster::start(3).await;
+    for is_advertised in [true, false] {
+        let leader = cluster.leader().await;
+        for index in [(leader + 1) % 3, (leader + 2) % 3, leader] {
+            let node = &mut cluster.nodes[index];
+            node.terminate().await;
+            node.remove(&format!("--advertise-peer={}", node.peer_address()));
+            node.move_to("127.0.0.1");
+            if is_advertised {
+                node.add(&[format!("--advertise-peer={}", node.peer_address())]);
+            }
+            node.restart().await;
+            let recorded = member(node.http(), &node.name).await.to_string();
+            assert!(recorded.contains(&node.peer_address()) && recorded.contains(&node.url()), "{recorded}");
+        }
+    }
+    cluster.nodes[0].http().put("/v1/kv/a", "1").expect(201).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_joining_voter_is_ready_only_after_its_promotion() {
+    let cluster = Cluster::start(1).await;
+    let mut new = Node::new("n2", cluster.folder()).with(&["--join", &cluster.nodes[0].url()]);
+    new.restart().await;
+    assert_eq!(member(cluster.nodes[0].http(), "n2").await["role"], "voter");
+}
+
 async fn member(http: &Http, name: &str) -> Value {
     let members = http.get("/v1/members").expect(200).await.json();
     let items = members["items"].as_array().cloned().unwrap_or_default();

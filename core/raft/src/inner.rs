@@ -53,6 +53,9 @@ pub struct Inner {
     pub key: Key,
     /// Where members say that they are.
     pub board: Board,
+    pub rejoin: members::rejoin::Rejoin,
+    /// The store's live bytes when the disk was found full; 0 while it is not.
+    pub live_when_full: AtomicU64,
     /// Held by the change of members that is under way, on the leader.
     pub changing: tokio::sync::Mutex<()>,
     pub barrier: Arc<ReadBarrier<Circumstance>>,
@@ -134,6 +137,8 @@ impl Inner {
             peers_seen: seen,
             key,
             board: Board::default(),
+            rejoin: members::rejoin::Rejoin::default(),
+            live_when_full: AtomicU64::default(),
             changing: tokio::sync::Mutex::default(),
             barrier: ReadBarrier::new(),
             contact: Contact::default(),

@@ -407,6 +407,12 @@ impl Node {
         self.0.why_no_leader()
     }
 
+    /// What this node must still complete after its start before another member may be restarted.
+    #[must_use]
+    pub fn why_not_rejoined(&self) -> Option<String> {
+        self.0.why_not_rejoined()
+    }
+
     #[must_use]
     pub fn status(&self) -> Status {
         self.0.status()

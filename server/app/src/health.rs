@@ -19,7 +19,7 @@ pub fn is_alive(app: &App) -> Checks {
     vec![("stopped", app.node.status().stopped.map(|reason| reason.to_string()))]
 }
 
-/// Whether a linearizable read works now, there is space, and nobody has asked the node to go.
+/// Whether a linearizable read works now, the node has rejoined its cluster, there is space, and it is not shutting down.
 pub async fn is_ready(app: &App, deadline: Instant) -> Checks {
     let status = app.node.status();
     let read = if status.stopped.is_some() || app.is_leaving() {
@@ -27,6 +27,8 @@ pub async fn is_ready(app: &App, deadline: Instant) -> Checks {
     } else {
         app.node.read_barrier(deadline).await.err().map(|circumstance| unread(app, &circumstance))
     };
+    // A failed read already explains why the node has not rejoined.
+    let member = app.node.why_not_rejoined().filter(|_| read.is_none());
     let is_closing = app.turns_strangers_away() && !app.is_closed();
     let read = read.or_else(|| {
         is_closing.then(|| "the new cluster has no administrator yet: the log says why".to_owned())
@@ -42,6 +44,7 @@ pub async fn is_ready(app: &App, deadline: Instant) -> Checks {
         ("space", space),
         ("hash", status.doubted.then(|| "replicas differ, and no majority has this state hash".to_owned())),
         ("read", read),
+        ("member", member),
     ]
 }
 

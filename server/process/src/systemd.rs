@@ -1,6 +1,6 @@
 //! What a node tells the service manager that has started it: the datagrams of `sd_notify(3)`.
 //!
-//! A node is ready when a linearizable read has worked, so that a restart is over when the next member may go. A founder
+//! A node is ready when a linearizable read has worked and it has rejoined, so that a restart is over when the next member may go. A founder
 //! with an empty directory cannot wait for that: whoever starts it may start the others afterwards (ADR 0027).
 //!
 //! Nothing waits for the manager: what it has no room for is said again.
@@ -74,11 +74,15 @@ impl Systemd {
                 }
             } else {
                 let read = node.read_barrier(next).await;
-                let now = match read {
-                    Err(Circumstance::Behind) => format!("catching up applied={}", node.status().applied),
+                let missing = node.why_not_rejoined();
+                let now = match (&read, &missing) {
+                    (Err(Circumstance::Behind), _) => {
+                        format!("catching up applied={}", node.status().applied)
+                    }
+                    (Ok(()), Some(missing)) => missing.clone(),
                     _ => status(node),
                 };
-                if read.is_ok() || self.is_founding {
+                if (read.is_ok() && missing.is_none()) || self.is_founding {
                     is_ready = self.say("READY=1\n", &now);
                 } else {
                     self.say(&more_time(PATIENCE), &now);

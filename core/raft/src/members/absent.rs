@@ -27,7 +27,7 @@ impl Inner {
             return None;
         }
         if self.disk.is_installing() {
-            return Some("not listening to the leader: installing a snapshot of his".to_owned());
+            return Some("not listening to the leader: installing its snapshot".to_owned());
         }
         let members = self.members();
         let voters = members.iter().filter(|member| member.voter);

@@ -5,6 +5,7 @@ mod change;
 pub mod news;
 mod notice;
 pub mod place;
+pub mod rejoin;
 mod roll;
 mod vote;
 

@@ -126,6 +126,7 @@ impl Inner {
 pub async fn run(node: Arc<Inner>) {
     let unfound = node.timing.with_round_trips(UNFOUND, 8);
     let mut astray = None;
+    let mut leader_changes = node.shared.leader_changes();
     while !node.shared.stopping() {
         node.correct_client();
         let news = node.news();
@@ -170,6 +171,15 @@ pub async fn run(node: Arc<Inner>) {
         let knows_all = peers.iter().all(|peer| node.peers_seen.knows(*peer));
         // Who has been reached only now has yet to hear where it was found.
         let has_told_all = unconnected.iter().all(|peer| node.peers.at(**peer).is_none());
-        sleep(if knows_all && has_told_all { TICK } else { AT_FIRST }).await;
+        let is_rejoining = node.leader().is_some() && node.why_not_rejoined().is_some();
+        sleep(AT_FIRST).await;
+        if knows_all && has_told_all && !is_rejoining {
+            tokio::select! {
+                biased;
+                () = node.board.changed.notified() => {}
+                _ = leader_changes.changed() => {}
+                () = sleep(TICK.saturating_sub(AT_FIRST)) => {}
+            }
+        }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::ChangeMembers;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::is_loopback;
@@ -30,6 +31,8 @@ pub struct Board {
     elsewhere: Mutex<Option<String>>,
     /// Where each of the others has found this node.
     found: Mutex<BTreeMap<NodeId, String>>,
+    /// Signals a newer notice, so that it is sent or recorded without waiting for the next periodic exchange.
+    pub changed: Notify,
 }
 
 impl Board {
@@ -50,6 +53,12 @@ impl Board {
         !self.found().is_empty()
     }
 
+    /// Whether this node listens on another address than the recorded one, which may or may not still lead to it.
+    #[must_use]
+    pub fn listens_elsewhere(&self) -> bool {
+        self.elsewhere().is_some()
+    }
+
     fn elsewhere(&self) -> MutexGuard<'_, Option<String>> {
         self.elsewhere.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -58,6 +67,7 @@ impl Board {
         let mut notices = self.lock();
         if notices.get(&notice.id).is_none_or(|known| known.since < notice.since) {
             notices.insert(notice.id, notice);
+            self.changed.notify_one();
         }
     }
 }

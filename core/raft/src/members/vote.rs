@@ -1,18 +1,28 @@
 //! A node that was told to vote when it joined asks for its vote as soon as it has caught up.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::forward::Ask;
 use crate::inner::Inner;
+use crate::node::MemberError;
 
 const TICK: Duration = Duration::from_millis(500);
 /// How long one change may take.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-pub async fn ask(node: Arc<Inner>) {
+pub fn ask(node: Arc<Inner>) -> impl Future<Output = ()> {
+    node.rejoin.awaits_promotion.store(true, Ordering::Release);
+    async move {
+        until_promoted(&node).await;
+        node.rejoin.awaits_promotion.store(false, Ordering::Release);
+    }
+}
+
+async fn until_promoted(node: &Arc<Inner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut told = None;
@@ -27,7 +37,12 @@ pub async fn ask(node: Arc<Inner>) {
             continue;
         }
         let deadline = Instant::now() + node.timing.with_round_trips(PATIENCE, 8);
-        match node.change_members(Ask::Promote(node.id), deadline).await {
+        let promoted = node.change_members(Ask::Promote(node.id), deadline).await;
+        // The leader refuses until the operator acts. Meanwhile this node can serve as a learner.
+        if matches!(promoted, Err(MemberError::WouldLoseQuorum | MemberError::Loopback(_))) {
+            node.rejoin.awaits_promotion.store(false, Ordering::Release);
+        }
+        match promoted {
             Ok(_) => {
                 tracing::info!("this node has caught up and votes");
                 return;
