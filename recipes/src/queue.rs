@@ -218,11 +218,9 @@ pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
 /// Taking and settling make a queue shorter, or move what is in it.
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
-        Operation::Send(_)
-        | Operation::Receive(_)
-        | Operation::Redrive(..)
-        | Operation::Configure(_, Some(_)) => false,
-        Operation::Collect(..)
+        Operation::Send(_) | Operation::Redrive(..) | Operation::Configure(_, Some(_)) => false,
+        Operation::Receive(_)
+        | Operation::Collect(..)
         | Operation::Leave(..)
         | Operation::Ack(_)
         | Operation::Nack(..)

@@ -57,6 +57,52 @@ async fn refuses_growth_and_takes_what_gives_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn queues_and_subscriptions_are_drained_on_a_full_disk() {
+    let mut cluster = Cluster::prepare(1);
+    let Some(disk) = SmallDisk::in_memory(cluster.nodes[0].data(), 24) else { return };
+    cluster.nodes[0].add(&SMALL_LOG);
+    cluster.nodes[0].restart().await;
+    let http = cluster.nodes[0].http().clone();
+    fill_backlogs(&http).await;
+    disk.fill();
+    until_refused(&http).await;
+    drain_backlogs(&http).await;
+    http.post("/v1/txn", r#"{"then":[{"op":"delete","key":"f/000"}]}"#).expect(200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queues_and_subscriptions_are_drained_at_the_quota() {
+    let cluster = Cluster::start(1).await;
+    let http = cluster.nodes[0].http();
+    fill_backlogs(http).await;
+    http.put("/v1/kv/ballast", vec![7; 20_000]).expect(201).await;
+    http.post("/v1/settings", r#"{"quota_bytes":20000}"#).expect(200).await;
+    http.put("/v1/kv/more", "x").refused(507, "quota_exceeded").await;
+    drain_backlogs(http).await;
+}
+
+async fn fill_backlogs(http: &Http) {
+    http.put("/v1/topics/t/subscriptions/s", "").expect(201).await;
+    for value in ["1", "2", "3"] {
+        http.post("/v1/queues/q/messages", value).expect(201).await;
+        http.post("/v1/topics/t/messages", value).expect(201).await;
+    }
+}
+
+/// Receives one message without a session, one with a long poll and one with a new session, and acknowledges each.
+async fn drain_backlogs(http: &Http) {
+    let session = http.post("/v1/sessions?ttl=1h", "").expect(201).await.member("id");
+    for source in ["/v1/queues/q", "/v1/topics/t/subscriptions/s"] {
+        for query in ["max=1".to_owned(), "max=1&wait=5s".to_owned(), format!("max=1&session={session}")] {
+            let received = http.post(&format!("{source}/receive?{query}"), "").expect(200).await.json();
+            let receipt = received["items"][0]["receipt"].as_str().expect("a message");
+            http.post(&format!("{source}/ack?receipt={receipt}"), "").expect(200).await;
+        }
+    }
+    assert_eq!(http.get("/v1/queues/q/messages").expect(200).await.json()["items"], serde_json::json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn of_a_follower_stops_nobody_else() {
     of_one_of_three(false).await;
 }

@@ -28,6 +28,8 @@ use crate::types::{NodeId, Payload, Respond, WriteResult};
 /// something.
 const PENDING: u64 = 4096;
 const PENDING_DRAIN: u64 = 6144;
+/// Bytes by which new sessions may grow the state on a full disk. Far less than the space reserved for a checkpoint.
+const SESSIONS_ON_FULL_DISK: u64 = 256 << 10;
 /// A node without peers hands over this many as soon as it has them: what a batch costs is an fsync on a thread of its
 /// own, and while that one waits for the disk the next are read. With peers a batch costs all of them.
 const ALONE: usize = 8;
@@ -202,10 +204,25 @@ impl Inner {
         if pending >= PENDING && !(pending < PENDING_DRAIN && self.drains(command)) {
             return Err(Circumstance::Overloaded);
         }
-        if self.is_full() && !self.drains(command) {
+        if !self.is_full() {
+            self.live_when_full.store(0, Ordering::Relaxed);
+        } else if !self.drains(command) && !self.is_session_within_allowance(command) {
             return Err(Circumstance::Full);
         }
         Ok(())
+    }
+
+    /// A worker needs a session to drain a queue. So a full disk admits sessions until the state has grown by a little.
+    fn is_session_within_allowance(&self, command: &Bytes) -> bool {
+        let Ok(command) = Command::decode(command) else { return false };
+        let action = match command.action {
+            Action::Proven(_, action) => *action,
+            action => action,
+        };
+        let live = self.shared.read().store.live_bytes().max(1);
+        let before = self.live_when_full.compare_exchange(0, live, Ordering::Relaxed, Ordering::Relaxed);
+        matches!(action, Action::One(Operation::OpenSession(_) | Operation::UpdateSession(_)))
+            && live < before.err().unwrap_or(live) + SESSIONS_ON_FULL_DISK
     }
 
     /// Does this command only give things back? Looked at only under pressure.
@@ -239,9 +256,12 @@ impl Inner {
             | Action::Raise(_)
             | Action::SetIncarnation(_)
             | Action::BeginEpoch(_)
-            | Action::Transaction(_)
             | Action::Proven(..) => false,
             Action::One(operation) => drains(operation),
+            Action::Transaction(transaction) => {
+                let mut operations = transaction.then.into_iter().chain(transaction.otherwise);
+                operations.all(|operation| matches!(operation, Operation::Get(_)) || drains(operation))
+            }
             Action::Etcd(ask) => ask.drains(),
             Action::Claim(claiming) => claiming.operation.is_none_or(drains),
         }
