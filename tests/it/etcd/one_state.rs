@@ -116,12 +116,13 @@ async fn a_quiet_watch_resumes_after_automatic_compaction_and_a_restart() {
     for value in ["a", "b", "c", "d"] {
         put(&http, "other", value, 0).await;
     }
-    let is_compacted = async || {
-        let read = http.get(&format!("/v1/kv/other?revision={}", created_at + 2)).send().await;
-        (read.status == 410).then_some(())
-    };
-    until("the history is compacted", is_compacted).await;
-    cluster.nodes[0].stop().await;
+    until("the history is compacted", PATIENCE, || async {
+        let read = http.get(&format!("/v1/kv/other?revision={}", created_at + 2)).send().await?;
+        anyhow::ensure!(read.status == 410, "{read:?}");
+        anyhow::Ok(())
+    })
+    .await;
+    cluster.nodes[0].terminate().await;
     cluster.nodes[0].restart().await;
 
     let range = |name: &str| json!({"key": b64(&format!("{name}/")), "range_end": b64(&format!("{name}0"))});

@@ -24,7 +24,8 @@ fn prefix(name: &str) -> Selection {
 }
 
 fn apply(store: &mut Store, action: Action) -> Revision {
-    let command = Command { principal: Principal("test".into()), idempotency: None, guards: Vec::new(), action };
+    let command =
+        Command { principal: Principal("test".into()), idempotency: None, guards: Vec::new(), action };
     let reply = store.apply(Timestamp(1), &command.encode());
     assert!(reply.result.is_ok(), "{reply:?}");
     reply.revision
