@@ -6,6 +6,7 @@ use anyhow::ensure;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program;
+use coracle_tests::wait;
 use coracle_tests::wait::{PATIENCE, until};
 use serde_json::Value;
 
@@ -97,6 +98,22 @@ async fn flags_of_all_come_into_force_and_the_default_comes_back() {
         has(node, "quota_bytes", 3 * GIB).await;
         assert_eq!(settings(node).await["history_age"], "1h");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_setting_that_outlasts_its_flag_is_logged() {
+    let mut cluster = Cluster::start_with(1, &["--history-count", "77"]).await;
+    let node = &mut cluster.nodes[0];
+    node.terminate().await;
+    node.clear_arguments();
+    node.restart().await;
+    let is_about_it = |line: &str| {
+        line.contains("stays in force") && line.contains("--history-count") && line.contains("77")
+    };
+    wait::until("the log line", wait::PATIENCE, || async {
+        node.said().lines().any(is_about_it).then_some(()).ok_or("none")
+    })
+    .await;
 }
 
 /// Each names one setting, through all members at once: none takes back what another has done.

@@ -143,7 +143,7 @@ impl From<Circumstance> for Fault {
         let fault = match &circumstance {
             Circumstance::NoLeader => Self::new(
                 Code::NoLeader,
-                "no leader is known or reachable from this node, or it has not caught up with him; nothing was proposed",
+                "no leader is known or reachable from this node, or it has not caught up with the leader; nothing was proposed",
             ),
             Circumstance::Overloaded => {
                 Self::new(Code::Overloaded, "too much is queued; nothing was proposed")

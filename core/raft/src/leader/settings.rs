@@ -92,8 +92,15 @@ pub async fn run(node: Arc<Inner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut told, mut seen, mut since) = (Vec::new(), Vec::new(), Instant::now());
+    let mut has_logged_inherited = false;
     while !node.shared.stopping() {
         tick.tick().await;
+        if !has_logged_inherited && node.leader().is_some() {
+            has_logged_inherited = node.read_barrier(Instant::now() + node.timing.scale(TICK)).await.is_ok();
+            if has_logged_inherited {
+                log_inherited(&node);
+            }
+        }
         if node.leads() {
             let _ = settle(&node, node.timing.with_round_trips(TICK, 2), false).await;
         }
@@ -290,6 +297,40 @@ fn differences(node: &Inner) -> Vec<Difference> {
     .into_iter()
     .flatten()
     .collect()
+}
+
+/// Logs the settings that differ from their defaults although this node has no flag for them.
+fn log_inherited(node: &Inner) {
+    let defaults = Settings { quota_bytes: node.founding_quota, ..Settings::default() };
+    let Settings { quota_bytes, history_age, history_count, history_bytes } =
+        node.shared.read().store.settings().clone();
+    let span = |span: Millis| format!("{:?}", Duration::from_millis(span.0));
+    let wishes = &node.wishes;
+    for (flag, is_given, in_force, default) in [
+        ("--quota", wishes.quota_bytes.is_some(), quota_bytes.to_string(), defaults.quota_bytes.to_string()),
+        ("--history-age", wishes.history_age.is_some(), span(history_age), span(defaults.history_age)),
+        (
+            "--history-count",
+            wishes.history_count.is_some(),
+            history_count.to_string(),
+            defaults.history_count.to_string(),
+        ),
+        (
+            "--history-bytes",
+            wishes.history_bytes.is_some(),
+            history_bytes.to_string(),
+            defaults.history_bytes.to_string(),
+        ),
+    ] {
+        if !is_given && in_force != default {
+            tracing::info!(
+                flag,
+                in_force,
+                default,
+                "a stored cluster setting stays in force without its flag; change it with `coracle cluster set`"
+            );
+        }
+    }
 }
 
 fn tell(differences: &[Difference]) {

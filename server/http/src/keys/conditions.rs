@@ -44,20 +44,31 @@ fn asked(call: &mut Call, name: &'static str, header: &HeaderName) -> Answer<Opt
     Ok(Some(text))
 }
 
-/// `*`, `41`, `"41"`, `W/"41"`, and lists of these. A tag of somebody else, `"abc"`, matches nothing.
+/// Parses `*`, `41`, `"41"`, `W/"41"`, and lists of these. A quoted tag that is not a revision, such as `"abc"`, can
+/// match nothing and is left out.
 fn tags(name: &str, text: &str) -> Answer<Tags> {
     if text.trim() == "*" {
         return Ok(Tags::Any);
     }
-    let one = |tag: &str| {
-        let tag = tag.trim();
+    let mut is_in_quotes = false;
+    let elements = text.split(|it| {
+        is_in_quotes ^= it == '"';
+        it == ',' && !is_in_quotes
+    });
+    let invalid = || bad_query(name, "a revision, quoted or not, or *");
+    let mut elements = elements.map(str::trim).filter(|tag| !tag.is_empty()).peekable();
+    elements.peek().ok_or_else(invalid)?;
+    let mut revisions = Vec::new();
+    for tag in elements {
         let tag = tag.strip_prefix("W/").unwrap_or(tag);
-        let is_quoted = matches!(tag.as_bytes(), [b'"', _, .., b'"']);
-        query::number(tag.trim_matches('"').as_bytes(), &(0..=u64::MAX))
-            .or(is_quoted.then_some(FOREIGN))
-            .ok_or_else(|| bad_query(name, "a revision, quoted or not, or *"))
-    };
-    text.split(',').map(one).collect::<Answer<Vec<_>>>().map(Tags::List)
+        match query::number(tag.trim_matches('"').as_bytes(), &(0..=u64::MAX)) {
+            Some(revision) => revisions.push(revision),
+            None if matches!(tag.as_bytes(), [b'"', .., b'"']) => {}
+            None => return Err(invalid()),
+        }
+    }
+    revisions.dedup();
+    Ok(Tags::List(revisions))
 }
 
 /// What `If-Match` and `If-None-Match` ask of a write.
@@ -70,13 +81,17 @@ pub fn precondition(call: &mut Call) -> Answer<Precondition> {
         (Some(text), None) => match tags("if_match", &text)? {
             Tags::Any => Ok(Precondition::Present),
             Tags::List(list) => match list.as_slice() {
+                [] => Ok(Precondition::Matches(Revision(FOREIGN))),
                 [0] => Ok(Precondition::Absent),
                 [revision] => Ok(Precondition::Matches(Revision(*revision))),
                 _ => Err(bad_query("if_match", "one revision on writes")),
             },
         },
-        (None, Some(text)) if text.trim() == "*" => Ok(Precondition::Absent),
-        (None, Some(_)) => Err(bad_query("if_none_match", "only * on writes")),
+        (None, Some(text)) => match tags("if_none_match", &text) {
+            Ok(Tags::Any) => Ok(Precondition::Absent),
+            Ok(Tags::List(list)) if list.is_empty() => Ok(Precondition::None),
+            _ => Err(bad_query("if_none_match", "only * on writes")),
+        },
     }
 }
 

@@ -3,8 +3,8 @@
 use coracle_api::Problem;
 use coracle_app::look::{self, Many};
 use coracle_app::queue::{self as app, MessageRead, Messages, QUEUES};
-use coracle_recipes::describe;
 use coracle_recipes::queue::{self, Found, MessageId, State};
+use coracle_recipes::{Described, describe};
 use coracle_store::access::Verb;
 use coracle_store::{Event, Selection, View};
 use http::StatusCode;
@@ -52,7 +52,11 @@ pub async fn messages(mut call: Call) -> Answer {
     let selection = QUEUES.selection(&wanted.queue)?;
     if let Some(watching) = watching {
         wanted.may_be_followed(&call.edge, &call.plain()).await?;
-        let told: watch::Told = Box::new(move |out, event| tell(out, event, state));
+        let told: watch::Told = if word == "dead" {
+            Box::new(dead_letter)
+        } else {
+            Box::new(move |out, event| tell(out, event, state))
+        };
         let scope = watch::Scope::family(selection, wanted.many(Seen), told);
         return watch::open(call, watching, scope).await;
     }
@@ -111,6 +115,22 @@ impl Serialize for Seen {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         body::item(&self.0.read()).serialize(serializer)
     }
+}
+
+/// The events of the dead-letter queue. `sent` is followed by `entered` and `removed` by `left`, as in watches of other states.
+fn dead_letter(out: &mut Vec<u8>, event: &Event) -> bool {
+    if !tell(out, event, None) {
+        return false;
+    }
+    let Some(described) = describe(event) else { return true };
+    let op = match described.op {
+        "sent" => "entered",
+        "removed" => "left",
+        _ => return true,
+    };
+    out.push(b',');
+    frame::named_event(out, event, &Described { op, ..described });
+    true
 }
 
 /// All that happens to messages, a new one with its value; or only which come to be in a state and which leave it.

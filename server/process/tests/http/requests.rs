@@ -99,6 +99,13 @@ async fn headers_and_escapes_mean_what_http_says() {
         ("GET k?after=4", &[("prefer", "wait=99999")], 200),
         ("GET k?revision=4", &[("prefer", "wait=5")], 200),
         ("GET k?after=4", &[("prefer", "return=minimal"), ("prefer", "Wait = \"0\"")], 304),
+        ("GET k", &[("if-none-match", r#""", "zz""#)], 200),
+        ("GET k", &[("if-none-match", r#""a,b", , "4""#)], 304),
+        ("PUT k", &[("if-match", r#""9-br", "3""#)], 412),
+        ("PUT k", &[("if-match", r#""9-br", "4""#)], 200),
+        ("PUT k", &[("if-none-match", r#""", "zz""#)], 200),
+        ("PUT k", &[("if-match", r#""", "zz""#)], 412),
+        ("PUT k", &[("if-match", ",")], 400),
         ("GET k%zz", &[], 400),
         ("GET ?prefix=5%", &[], 400),
     ] {
