@@ -153,6 +153,9 @@ impl Script {
         for row in rows_of(&self.store.take_delta()) {
             let name = match row.table {
                 Table::Keys => self.name(&Key::from_bytes(&row.key).expect("a family")),
+                Table::Changes if row.key[0] == 0xff => {
+                    format!("tombstone {}", row.key[2..].escape_ascii())
+                }
                 Table::Changes => {
                     format!("from={}", u64::from_be_bytes(row.key[..].try_into().expect("eight bytes")))
                 }
