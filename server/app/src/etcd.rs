@@ -91,24 +91,29 @@ pub fn health_check(name: &str) -> &str {
 /// Never at a node that is stopping or has had no leader since it started: etcd serves no clients at those times.
 #[must_use]
 pub fn has_lost_leader(app: &App) -> bool {
-    // It is measured four times a second, and is the maximum until the first measurement succeeds.
-    let staleness = app.node.staleness();
-    let has_had_leader = staleness < Duration::MAX || app.etcd.has_had_leader.load(Ordering::Relaxed);
-    let is_long_ago = staleness >= app.node.timing().scale(LEADER_LOST_AFTER);
-    has_had_leader && is_long_ago && app.is_cut_off() && !app.is_draining()
+    app.is_cut_off()
+        && !app.is_draining()
+        && has_had_leader(app)
+        && app.node.staleness() >= app.node.timing().scale(LEADER_LOST_AFTER)
+}
+
+fn has_had_leader(app: &App) -> bool {
+    // Staleness is measured four times a second, and is the maximum until the first measurement succeeds.
+    app.etcd.has_had_leader.load(Ordering::Relaxed) || app.node.staleness() < Duration::MAX
 }
 
 /// Waits for the end of an election, for a call that requires a leader.
 ///
 /// # Errors
-/// `no_leader` if the node is cut off, for a stream by [`has_lost_leader`], or after the request timeout. `shutting_down`.
+/// `no_leader` after the request timeout, or when a node that had a leader is cut off (for a stream, see
+/// [`has_lost_leader`]). `shutting_down` for a stream.
 pub async fn await_leader(app: &App, is_stream: bool) -> Result<(), Fault> {
     let (deadline, mut backoff) = (app.deadline(), Backoff::UNTIL_DEADLINE);
     while app.leader().is_none() {
         if is_stream && app.is_draining() {
             return Err(Leave::Draining.into());
         }
-        let is_lost = if is_stream { has_lost_leader(app) } else { app.is_cut_off() };
+        let is_lost = if is_stream { has_lost_leader(app) } else { app.is_cut_off() && has_had_leader(app) };
         if is_lost || !backoff.pause(deadline).await {
             return Err(Circumstance::NoLeader.into());
         }

@@ -152,8 +152,9 @@ impl Method {
         !self.frees() && self.json != "/v3/kv/txn"
     }
 
-    pub fn is_stream(&self) -> bool {
-        !matches!(self.run, Run::Once(_))
+    /// Whether a final error of it ends a stream. The Go client logs in each time that it opens or resumes one.
+    pub fn carries_streams(&self) -> bool {
+        !matches!(self.run, Run::Once(_)) || self.json == "/v3/auth/authenticate"
     }
 
     /// Whether a client may repeat it without asking the application. Renewals and logins count as such.

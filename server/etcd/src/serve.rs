@@ -77,7 +77,7 @@ impl Arrival {
         let app = self.guest.app.clone();
         let reword = move |status| {
             let status = if method.is_repeatable() { errors::retry_overload(status) } else { status };
-            let resumes = method.is_stream() && !(needs_leader && etcd::has_lost_leader(&app));
+            let resumes = method.carries_streams() && !(needs_leader && etcd::has_lost_leader(&app));
             if resumes { errors::retry_no_leader(status) } else { status }
         };
         match deadline::call(deadline, std::pin::pin!(self.admit(input))).await {
@@ -92,7 +92,7 @@ impl Arrival {
         let Self { mut guest, method, dialect, proof, needs_leader, .. } = self;
         if needs_leader && guest.app.leader().is_none() {
             input.load().enqueue(&guest.app).said()?;
-            Box::pin(etcd::await_leader(&guest.app, method.is_stream())).await.said()?;
+            Box::pin(etcd::await_leader(&guest.app, method.carries_streams())).await.said()?;
         }
         let place = guest.app.admit(|| method.is_always_taken());
         if place.is_none() {

@@ -9,6 +9,7 @@ use coracle_store::{Family, Key, Millis, Revision, Selection, SessionId};
 
 use super::{ask, ready, settle, settle_if_led};
 use crate::access::Pass;
+use crate::backoff::Backoff;
 use crate::{App, Caller, Fault, draw_session};
 
 /// Sessions listed under one hold of the state's lock.
@@ -44,10 +45,19 @@ pub async fn revoke(app: &App, caller: Caller, id: SessionId) -> Result<Revision
 /// Nobody could be asked in time.
 pub async fn renew(app: &App, caller: &Caller, id: SessionId) -> Result<Option<Duration>, Fault> {
     ready(app, caller).await?;
-    match app.node.renew(id, caller.deadline).await {
-        Ok(ttl) => Ok(Some(ttl)),
-        Err(RenewError::Expired) => Ok(None),
-        Err(RenewError::Circumstance(circumstance)) => Err(circumstance.into()),
+    let mut backoff = Backoff::UNTIL_DEADLINE;
+    loop {
+        return match app.node.renew(id, caller.deadline).await {
+            Ok(ttl) => Ok(Some(ttl)),
+            Err(RenewError::Expired) => Ok(None),
+            // The connection to the leader is full. An error would end the renewals of all leases on the stream.
+            Err(RenewError::Circumstance(Circumstance::Overloaded))
+                if Box::pin(backoff.pause(caller.deadline)).await =>
+            {
+                continue;
+            }
+            Err(RenewError::Circumstance(circumstance)) => Err(circumstance.into()),
+        };
     }
 }
 

@@ -18,11 +18,11 @@ pub async fn send(
     mut handler: impl Future<Output = Result<Response, Gone>> + Unpin,
     mut responder: SendResponse<Bytes>,
 ) {
-    let handled = poll_fn(|context| match Pin::new(&mut handler).poll(context) {
+    let outcome = poll_fn(|context| match Pin::new(&mut handler).poll(context) {
         Poll::Pending => responder.poll_reset(context).map(|_| Err(Gone)),
         done @ Poll::Ready(_) => done,
     });
-    let Ok((mut head, body)) = handled.await.map(Response::into_parts) else {
+    let Ok((mut head, body)) = outcome.await.map(Response::into_parts) else {
         return responder.send_reset(Reason::INTERNAL_ERROR);
     };
     drop(handler);
