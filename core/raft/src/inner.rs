@@ -58,6 +58,8 @@ pub struct Inner {
     pub live_when_full: AtomicU64,
     /// Held by the change of members that is under way, on the leader.
     pub changing: tokio::sync::Mutex<()>,
+    /// Limits the warnings about membership changes that cannot commit.
+    pub blocked_changes: crate::network::Seldom<&'static str>,
     pub barrier: Arc<ReadBarrier<Circumstance>>,
     pub contact: Contact,
     pub renewals: Renewals,
@@ -140,6 +142,7 @@ impl Inner {
             rejoin: members::rejoin::Rejoin::default(),
             live_when_full: AtomicU64::default(),
             changing: tokio::sync::Mutex::default(),
+            blocked_changes: crate::network::Seldom::default(),
             barrier: ReadBarrier::new(),
             contact: Contact::default(),
             renewals: Renewals::default(),
@@ -164,10 +167,8 @@ impl Inner {
             server: Mutex::default(),
             tasks: Mutex::default(),
         });
-        let door = Door {
-            raft: RaftDoor { raft: node.raft.clone(), seen: node.peers_seen.clone() },
-            node: Arc::downgrade(&node),
-        };
+        let raft = RaftDoor { raft: node.raft.clone(), seen: node.peers_seen.clone() };
+        let door = Door { raft, node: Arc::downgrade(&node) };
         let mut limits = Limits::default();
         // TLS, the greetings, and the check for a second process with the same identity.
         limits.handshake = timing.with_round_trips(limits.handshake, 8);
@@ -186,6 +187,7 @@ impl Inner {
         tasks.push(succession::run(self.clone()).boxed());
         tasks.push(upkeep::sweep(self.clone()).boxed());
         tasks.push(contact::run(self.clone()).boxed());
+        tasks.push(crate::round_trip::run(self.clone()).boxed());
         tasks.push(members::news::run(self.clone()).boxed());
         tasks.push(members::finish(self.clone()).boxed());
         tasks.push(members::absent::run(self.clone()).boxed());
@@ -211,7 +213,10 @@ impl Inner {
         if leader == self.id {
             return self.confirm().await;
         }
-        let deadline = Instant::now() + self.timing.read_round_timeout();
+        // The leader may have to finish one quorum round and then run another.
+        let timeout = self.timing.read_round_timeout();
+        let rounds = 2 * self.peers.round_trip(leader).unwrap_or_default();
+        let deadline = Instant::now() + timeout + rounds.min(timeout);
         match self.ask(leader, &Request::Ask(Ask::Barrier), deadline).await {
             Ok(Answer::Index(index)) => Ok(index),
             Ok(Answer::Failed(failure)) => Err(match failure.into() {

@@ -352,6 +352,15 @@ impl RaftService for RaftDoor {
         })
     }
 
+    fn heartbeat(
+        &self,
+        request: AppendEntriesRequest<Types>,
+    ) -> BoxFuture<Result<AppendEntriesResponse<Types>, Unavailable>> {
+        let (raft, seen, vote) = (self.raft.clone(), self.seen.clone(), request.vote);
+        let response = self.append_entries(request);
+        Box::pin(async move { crate::heartbeat::respond(&raft, &seen, vote, response).await })
+    }
+
     fn vote(&self, request: VoteRequest<Types>) -> BoxFuture<Result<VoteResponse<Types>, Unavailable>> {
         let (raft, seen) = (self.raft.clone(), self.seen.clone());
         Box::pin(async move {

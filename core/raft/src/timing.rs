@@ -14,8 +14,7 @@ use crate::node::Node;
 /// The Raft timing of one node, in whole milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Time between the leader's heartbeats. openraft also uses it as the heartbeat's RPC timeout: a response that takes
-    /// more than three quarters of it is discarded. It is therefore an upper bound on a usable round trip.
+    /// Time between the leader's heartbeats. It also stands for the expected round trip: see [`Timing::with_round_trips`].
     pub heartbeat_interval: Duration,
     /// Lower end of the randomized election timeout. Must be longer than the heartbeat interval.
     pub election_timeout: Duration,
@@ -63,6 +62,11 @@ impl Timing {
     #[must_use]
     pub fn handover_timeout(self) -> Duration {
         self.with_round_trips(Duration::from_secs(2), 4)
+    }
+
+    /// The longest round trip that is reliable. An election takes two, plus fsyncs, and must end within the election timeout.
+    pub(crate) fn max_round_trip(self) -> Duration {
+        self.election_timeout * 2 / 5
     }
 
     /// How long one quorum round of a linearizable read may take.

@@ -193,7 +193,7 @@ settings! {
     max_waiters: usize = "10000" "N" "Requests that wait at once, such as for a lock";
     max_streams: usize = "11000" "N" "Open streams at once";
     max_unsent: Option<ByteSize> = "" "SIZE" "Large requests and answers on their way at once, all together; beyond it answers go that nobody reads [default: a sixteenth of the memory there is, at most 256MiB]";
-    heartbeat_interval: Span = "100ms" "DURATION" "Time between the Raft leader's heartbeats, from 10ms to 5s. Use at least twice the round-trip time between nodes, and the same value on all nodes" => timing::heartbeat_interval;
+    heartbeat_interval: Span = "100ms" "DURATION" "Time between the Raft leader's heartbeats, from 10ms to 5s. Above 150ms of round-trip time between nodes, use at least that time. Use the same value on all nodes" => timing::heartbeat_interval;
     election_timeout: Span = "500ms" "DURATION" "Raft election timeout, from 50ms to 30s and at least 3 heartbeat intervals (5 recommended). Replacing a failed leader takes about 3 times this long" => timing::election_timeout;
     request_timeout: Span = "5s" "DURATION" "A request that has no answer by then gets 503 or 504" => rules::positive;
     header_timeout: Span = "10s" "DURATION" "Time to send the head of a request" => rules::positive;

@@ -35,6 +35,9 @@ impl Inner {
             .clone()
             .filter(|member| member.id != self.id && self.peers.reachable(member.id) != Some(true));
         let absent: Vec<String> = absent.map(|member| self.missed(member)).collect();
+        let distant = voters
+            .clone()
+            .filter_map(|voter| Some((self.too_long_round_trip(voter.id)?, &voter.member.name)));
         let (all, there) = (voters.clone().count(), voters.count() - absent.len());
         Some(if members.is_empty() {
             "no leader: this node has not heard from its cluster yet".to_owned()
@@ -45,6 +48,13 @@ impl Inner {
                 "no leader: the others answer, and do not find this node, which listens for them on {}. They look for it at {}: start it with that address as --peer-listen, or with one of this machine",
                 self.peer_address().map_or_else(String::new, |address| address.to_string()),
                 known.unwrap_or("no address")
+            )
+        } else if 2 * there > all
+            && let Some((round_trip, name)) = distant.max()
+        {
+            format!(
+                "no leader: the round trip to {name} takes {round_trip:?}, which is too long for an election timeout of {:?}: raise --heartbeat-interval and --election-timeout on all nodes",
+                self.timing.election_timeout
             )
         } else if 2 * there > all {
             format!("no leader yet: {there} of {all} voters are there, and will elect one")

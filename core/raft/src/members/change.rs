@@ -6,13 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_store::{Action, Command, Flaw, Principal};
 use futures::future::join_all;
-use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::{ChangeMembers, Instant as _};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{FOUNDERS, is_loopback};
@@ -29,6 +30,10 @@ const ANSWER: Duration = Duration::from_millis(800);
 /// How long a change waits for a member that answers and still has to catch up.
 const CATCHING_UP: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_millis(20);
+/// The longest pause between two attempts to write a change.
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
+/// How long one attempt to finish an interrupted change waits for its first step to commit.
+const FINISH: Duration = Duration::from_secs(1);
 /// How often a leader looks for a change that somebody has left half-way.
 const TICK: Duration = Duration::from_millis(200);
 
@@ -59,14 +64,63 @@ impl Inner {
         result.map_or_else(Answer::from, Answer::Member)
     }
 
-    /// One step in the log. A former one may still have to be committed.
+    /// Writes one membership change to the log. Until the deadline, it waits for an earlier one to commit.
     pub async fn write_members(&self, change: &Membership, deadline: Instant) -> Result<(), MemberError> {
+        let mut pause = AGAIN;
         loop {
-            // Whoever no longer votes after this is no member any more: nobody becomes a learner again.
-            match self.raft.change_membership(change.clone(), false).await.map_err(refused) {
-                Err(MemberError::Busy) if Instant::now() + AGAIN < deadline => sleep(AGAIN).await,
-                ended => return ended.map(drop),
+            match self.try_write_members(change).await {
+                Err(MemberError::Busy) if Instant::now() + pause < deadline => sleep(pause).await,
+                Err(MemberError::Busy) => {
+                    self.warn_blocked("the previous change is not committed yet");
+                    return Err(MemberError::Busy);
+                }
+                // Without a quorum, or during a leadership transfer. Callers retry at once, so pace them here.
+                Err(error @ MemberError::Circumstance(Circumstance::NoLeader)) if self.leads() => {
+                    if self.majority_lost.load(Ordering::Acquire) {
+                        self.warn_blocked("the leader has no quorum");
+                    }
+                    let mut leader = self.shared.leader_changes();
+                    let _ = timeout_at(deadline.min(Instant::now() + BACKOFF_MAX), leader.changed()).await;
+                    return Err(error);
+                }
+                ended => return ended,
             }
+            pause = BACKOFF_MAX.min(2 * pause);
+        }
+    }
+
+    /// openraft logs an error for each change that it rejects, so the two rejections that can last are checked here first.
+    async fn try_write_members(&self, change: &Membership) -> Result<(), MemberError> {
+        let is_pending = self.raft.with_raft_state(|state| {
+            state.membership_state.effective().log_id() != state.membership_state.committed().log_id()
+        });
+        let is_pending = is_pending.await.map_err(|_| MemberError::Circumstance(Circumstance::Lost))?;
+        if !self.holds_lease() {
+            return Err(MemberError::Circumstance(Circumstance::NoLeader));
+        }
+        if is_pending {
+            return Err(MemberError::Busy);
+        }
+        // Whoever no longer votes after this is no member any more: nobody becomes a learner again.
+        self.raft.change_membership(change.clone(), false).await.map(drop).map_err(refused)
+    }
+
+    /// Whether this node leads and a quorum has responded recently enough for openraft to accept a write.
+    fn holds_lease(&self) -> bool {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let lease = self.timing.election_timeout_max();
+        metrics.state.is_leader()
+            && (metrics.membership_config.voter_ids().all(|id| id == self.id)
+                || metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() < lease))
+    }
+
+    fn warn_blocked(&self, reason: &'static str) {
+        if let Some(repeated) = self.blocked_changes.due(reason) {
+            tracing::warn!(
+                reason,
+                repeated,
+                "a membership change cannot be committed: check that a majority of the voters is running and can write"
+            );
         }
     }
 
@@ -269,6 +323,7 @@ impl Inner {
 /// A duty of the leader: a change that was left between its two steps goes on to its end.
 pub async fn finish(node: Arc<Inner>) {
     let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !node.shared.stopping() {
         tick.tick().await;
         let is_joint = || {
@@ -279,9 +334,11 @@ pub async fn finish(node: Arc<Inner>) {
         }
         // Whoever has the turn ends it.
         if let Ok(_turn) = node.changing.try_lock() {
-            let ended =
-                node.write_members(&ChangeMembers::AddVoterIds(BTreeSet::new()), Instant::now() + TICK).await;
-            tracing::info!(?ended, "a change of members was left half-way");
+            let deadline = Instant::now() + node.timing.with_round_trips(FINISH, 2);
+            match node.write_members(&ChangeMembers::AddVoterIds(BTreeSet::new()), deadline).await {
+                Ok(()) => tracing::info!("finished a membership change that was left half-way"),
+                Err(error) => tracing::debug!(?error, "a membership change is still half-way"),
+            }
         }
     }
 }

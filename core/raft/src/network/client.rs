@@ -5,6 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
@@ -23,6 +24,9 @@ use super::whereabouts::Whereabouts;
 use super::wire::{FrameReader, Kind};
 use crate::types::{Member, NodeId};
 use crate::world::Connection;
+
+/// A silent connection is closed sooner; this only bounds the wait on a busy one.
+const PING_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Why a request has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -211,6 +215,32 @@ impl Peers {
             Some(link) => link.call((&self.0.runtime, &self.0.dial), kind, deadline, encode, done),
             None => done(Err(CallError::Unreachable("not a known member".into()))),
         }
+    }
+
+    /// Measures the round trip of each open connection to a member. With `open_all`, a member that is connected at all
+    /// also gets its other connections opened.
+    pub fn ping(&self, id: NodeId, open_all: bool) {
+        let Some(links) = read(&self.0.known).members.get(&id).map(|peer| peer.links.clone()) else { return };
+        let open_all = open_all && links.iter().any(|link| link.works() == Some(true));
+        let sent = Instant::now();
+        for link in links {
+            let (is_open, counters) = (link.works() == Some(true), link.counters.clone());
+            // A ping that had to wait for the handshake is no measurement.
+            let done = Box::new(move |pong: Result<Bytes, CallError>| {
+                if is_open && pong.is_ok() {
+                    counters.pinged(sent.elapsed());
+                }
+            });
+            if is_open || open_all {
+                link.call((&self.0.runtime, &self.0.dial), Kind::Ping, sent + PING_DEADLINE, |_| {}, done);
+            }
+        }
+    }
+
+    /// The round trip to a member on its least busy connection; `None` if none has been measured.
+    #[must_use]
+    pub fn round_trip(&self, id: NodeId) -> Option<Duration> {
+        read(&self.0.known).members.get(&id)?.links.iter().filter_map(|link| link.counters.round_trip()).min()
     }
 
     /// A connection of its own, for a snapshot.

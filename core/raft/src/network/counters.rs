@@ -2,12 +2,14 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::out::lock;
 
 /// Counted by all who touch a connection, or all connections of a listener.
 #[derive(Debug, Default)]
@@ -18,7 +20,8 @@ pub struct Counters {
     frames_in: AtomicU64,
     connects: AtomicU64,
     timeouts: AtomicU64,
-    round_trip_nanos: AtomicU64,
+    /// How long the last three pings took, oldest first.
+    pings: Mutex<Option<[Duration; 3]>>,
 }
 
 /// Totals since the process started.
@@ -32,7 +35,7 @@ pub struct Traffic {
     pub connects: u64,
     /// Requests that had no answer in time.
     pub timeouts: u64,
-    /// Smoothed time from request to answer; zero if there was none yet.
+    /// The median of the last three pings; zero if the connection is closed or has not been measured yet.
     pub round_trip: Duration,
 }
 
@@ -53,12 +56,19 @@ impl Counters {
         self.timeouts.fetch_add(requests as u64, Relaxed);
     }
 
-    /// Called by one task only, so that load and store need not be one step.
-    pub fn answered_after(&self, elapsed: Duration) {
-        let new = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
-        let old = self.round_trip_nanos.load(Relaxed);
-        let smoothed = if old == 0 { new } else { old - old / 8 + new / 8 };
-        self.round_trip_nanos.store(smoothed, Relaxed);
+    pub fn disconnected(&self) {
+        *lock(&self.pings) = None;
+    }
+
+    pub fn pinged(&self, took: Duration) {
+        let mut pings = lock(&self.pings);
+        *pings = Some(pings.map_or([took; 3], |[_, older, newer]| [older, newer, took]));
+    }
+
+    pub fn round_trip(&self) -> Option<Duration> {
+        let mut pings = (*lock(&self.pings))?;
+        pings.sort_unstable();
+        Some(pings[1])
     }
 
     /// Received and sent.
@@ -74,7 +84,7 @@ impl Counters {
             frames_in: self.frames_in.load(Relaxed),
             connects: self.connects.load(Relaxed),
             timeouts: self.timeouts.load(Relaxed),
-            round_trip: Duration::from_nanos(self.round_trip_nanos.load(Relaxed)),
+            round_trip: self.round_trip().unwrap_or_default(),
         }
     }
 }

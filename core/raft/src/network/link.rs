@@ -74,7 +74,7 @@ impl Link {
             state.earliest = deadline;
             self.hurry.notify_one();
         }
-        state.pending.insert(id, Pending { deadline, sent: now, done });
+        state.pending.insert(id, Pending { deadline, done });
         if matches!(state.phase, Phase::Idle | Phase::Down { .. }) {
             let stop = Arc::new(Notify::new());
             state.phase = Phase::Connecting(stop.clone());
@@ -157,6 +157,7 @@ impl Link {
             silent = self.watch() => silent,
         };
         tracing::debug!(to = self.to.id, class = ?self.class, "no connection: {end}");
+        self.counters.disconnected();
         let failed = lock(&self.state).end(&stop, &end);
         for (pending, error) in failed {
             (pending.done)(Err(error));
@@ -220,7 +221,6 @@ impl Link {
         // An answer after its deadline finds nobody, and a pong has come for nobody.
         let pending = lock(&self.state).pending.remove(&frame.id);
         let Some(pending) = pending else { return };
-        self.counters.answered_after(pending.sent.elapsed());
         (pending.done)(match frame.kind {
             Kind::Failed => Err(CallError::Failed(String::from_utf8_lossy(&frame.body).into())),
             _ => Ok(frame.body),

@@ -35,7 +35,6 @@ pub type Done = Box<dyn FnOnce(Result<Bytes, CallError>) + Send>;
 /// A request on its way.
 pub struct Pending {
     pub deadline: Instant,
-    pub sent: Instant,
     pub done: Done,
 }
 
@@ -218,7 +217,7 @@ mod tests {
         let now = state.heard;
         for (id, seconds) in (1..).zip(deadlines) {
             let deadline = now + Duration::from_secs(*seconds);
-            state.pending.insert(id, Pending { deadline, sent: now, done: Box::new(|_| {}) });
+            state.pending.insert(id, Pending { deadline, done: Box::new(|_| {}) });
         }
         (state.earliest, state.next, state.taken) = (now, 100, 100);
         (state, now)

@@ -17,17 +17,18 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, Snapshot};
 use tokio::time::Instant;
 
 use super::client::{CallError, Peers};
+use super::heartbeats::Heartbeats;
 use super::hello::Class;
 use super::messages as m;
+use super::pipeline::pipelined;
 use super::snapshot::{Outgoing, Transfer};
 use super::wire::Kind;
 use crate::codec::Malformed;
 use crate::types::{CommittedLeaderId, LogId, Member, NodeId, Types, Vote};
 
-/// Appends on their way to one follower. More would only make the batches smaller.
-const PIPELINE: usize = 4;
-/// For the follower to fsync a batch. A dead connection is noticed much sooner, by its silence.
-const APPEND_DEADLINE: Duration = Duration::from_secs(5);
+/// For the follower to fsync a batch, and the one before it. Sending it again cannot speed up a slow disk, and a dead
+/// connection is noticed much sooner, by its silence. The limit exists because the log is not purged past an open append.
+const APPEND_DEADLINE: Duration = Duration::from_mins(1);
 
 /// Makes openraft's clients; `S` is the snapshot the state machine builds.
 pub struct Dialer<S> {
@@ -50,7 +51,8 @@ impl<S: Outgoing> Dialer<S> {
 
     fn connection(&self, target: NodeId, member: &Member, class: Class) -> Connection<S> {
         self.peers.learn(target, member);
-        Connection { peers: self.peers.clone(), target, class, rate: self.rate, snapshot: PhantomData }
+        let (peers, heartbeats) = (self.peers.clone(), Heartbeats::default());
+        Connection { peers, target, class, heartbeats, rate: self.rate, snapshot: PhantomData }
     }
 }
 
@@ -75,6 +77,8 @@ pub struct Connection<S> {
     peers: Peers,
     target: NodeId,
     class: Class,
+    /// Used by the heartbeat client only.
+    heartbeats: Heartbeats,
     rate: Option<u64>,
     snapshot: PhantomData<fn() -> S>,
 }
@@ -89,6 +93,21 @@ fn span(request: &AppendEntriesRequest<Types>) -> Span {
     (prev, request.entries.last().map(|entry| entry.log_id).or(prev))
 }
 
+fn rpc_error(
+    error: &CallError,
+    (peers, target): (&Peers, NodeId),
+    action: RPCTypes,
+    timeout: Duration,
+) -> RPCError<Types> {
+    match error {
+        CallError::Timeout => RPCError::Timeout(Timeout { action, id: peers.id(), target, timeout }),
+        CallError::Lost | CallError::Overloaded => RPCError::Network(NetworkError::new(error)),
+        CallError::Unreachable(_) | CallError::Refused(_) | CallError::Failed(_) => {
+            RPCError::Unreachable(Unreachable::new(error))
+        }
+    }
+}
+
 impl<S: Outgoing> Connection<S> {
     /// Queued when this is called, answered when the future is.
     fn call<T>(
@@ -101,35 +120,27 @@ impl<S: Outgoing> Connection<S> {
         let answer = self.peers.request(self.target, class, kind, Instant::now() + patience, encode);
         let (peers, target) = (self.peers.clone(), self.target);
         async move {
-            match answer.await {
-                Ok(body) => decode(&body).map_err(|e| RPCError::Network(NetworkError::new(&e))),
-                Err(CallError::Timeout) => {
-                    Err(RPCError::Timeout(Timeout { action, id: peers.id(), target, timeout: patience }))
-                }
-                Err(e @ (CallError::Lost | CallError::Overloaded)) => {
-                    Err(RPCError::Network(NetworkError::new(&e)))
-                }
-                Err(e @ (CallError::Unreachable(_) | CallError::Refused(_) | CallError::Failed(_))) => {
-                    Err(RPCError::Unreachable(Unreachable::new(&e)))
-                }
-            }
+            let body = answer.await.map_err(|error| rpc_error(&error, (&peers, target), action, patience))?;
+            decode(&body).map_err(|e| RPCError::Network(NetworkError::new(&e)))
         }
     }
 
     fn append(
         &self,
         request: &AppendEntriesRequest<Types>,
-        option: &RPCOption,
     ) -> impl Future<Output = Rpc<AppendEntriesResponse<Types>>> + Send + use<S> {
-        let (class, patience) = match self.class {
-            Class::Control => (Class::Control, option.soft_ttl()),
-            _ => (
-                Class::Append,
-                option.soft_ttl().max(self.peers.dial().local.timing().scale(APPEND_DEADLINE)),
-            ),
-        };
-        let call = (class, Kind::Append, RPCTypes::AppendEntries);
-        self.call(call, patience, &|out| m::put_append(out, request), m::append_response)
+        let call = (Class::Append, Kind::Append, RPCTypes::AppendEntries);
+        self.call(call, APPEND_DEADLINE, &|out| m::put_append(out, request), m::append_response)
+    }
+
+    async fn heartbeat(
+        &mut self,
+        request: &AppendEntriesRequest<Types>,
+        option: &RPCOption,
+    ) -> Rpc<AppendEntriesResponse<Types>> {
+        let (to, wait) = ((&self.peers, self.target), option.soft_ttl());
+        let response = self.heartbeats.send(to, request, wait).await;
+        response.map_err(|error| rpc_error(&error, to, RPCTypes::AppendEntries, wait))
     }
 
     /// openraft takes what is only told for answered: its clock of the quorum proves nothing (`confirm` does).
@@ -144,7 +155,7 @@ impl<S: Outgoing> Connection<S> {
         encode: &dyn Fn(&mut Vec<u8>),
         decode: fn(&[u8]) -> Result<T, Malformed>,
     ) -> impl Future<Output = Rpc<T>> + Send + use<S, T> {
-        self.call((Class::Control, kind, action), option.soft_ttl(), encode, decode)
+        self.call((Class::Control, kind, action), option.hard_ttl(), encode, decode)
     }
 }
 
@@ -189,7 +200,10 @@ impl<S: Outgoing> RaftNetworkV2<Types> for Connection<S> {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Rpc<AppendEntriesResponse<Types>> {
-        self.append(&request, &option).await
+        match self.class {
+            Class::Control => self.heartbeat(&request, &option).await,
+            _ => self.append(&request).await,
+        }
     }
 
     fn stream_append<'s, I>(
@@ -200,21 +214,27 @@ impl<S: Outgoing> RaftNetworkV2<Types> for Connection<S> {
     where
         I: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
+        if self.class == Class::Control {
+            let responses = stream::unfold((self, input, option), async |(this, mut input, option)| {
+                let request = input.next().await?;
+                let (response, _) = judge(span(&request), this.heartbeat(&request, &option).await);
+                Some((response, (this, input, option)))
+            });
+            return Box::pin(ready(Ok(Box::pin(responses) as BoxStream<'s, _>)));
+        }
         let this = &*self;
         let mut first = true;
-        let answers = input
-            .map(move |request| {
-                let span = span(&request);
-                // What an append without entries claims has been asked before in this stream, and those answers come
-                // first. A commit that is lost on the way comes again with the next append or heartbeat.
-                let opens = std::mem::take(&mut first);
-                if request.entries.is_empty() && !opens && this.tell(&request) {
-                    return Either::Left(ready(judge(span, Ok(AppendEntriesResponse::Success))));
-                }
-                let response = this.append(&request, &option);
-                Either::Right(async move { judge(span, response.await) })
-            })
-            .buffered(PIPELINE);
+        let answers = pipelined(input, move |request| {
+            let span = span(&request);
+            // What an append without entries claims has been asked before in this stream, and those answers come
+            // first. A commit that is lost on the way comes again with the next append or heartbeat.
+            let opens = std::mem::take(&mut first);
+            if request.entries.is_empty() && !opens && this.tell(&request) {
+                return Either::Left(ready(judge(span, Ok(AppendEntriesResponse::Success))));
+            }
+            let response = this.append(&request);
+            Either::Right(async move { judge(span, response.await) })
+        });
         let until_failed = stream::unfold(Some(Box::pin(answers)), async |answers| {
             let mut answers = answers?;
             let (answer, goes_on) = answers.next().await?;

@@ -11,7 +11,8 @@ const AGAIN: Duration = Duration::from_mins(1);
 /// Strangers may come from anywhere, as anybody.
 const KEYS_MAX: usize = 1000;
 
-pub struct Seldom<K>(Mutex<HashMap<K, Instant>>);
+/// For each key, when it was last logged and how often it has been suppressed since.
+pub struct Seldom<K>(Mutex<HashMap<K, (Instant, u64)>>);
 
 impl<K> Default for Seldom<K> {
     fn default() -> Self {
@@ -22,15 +23,20 @@ impl<K> Default for Seldom<K> {
 impl<K: Eq + Hash> Seldom<K> {
     /// True: people should hear of it now.
     pub fn is_news(&self, what: K) -> bool {
+        self.due(what).is_some()
+    }
+
+    /// If a log line is due now, how many were suppressed since the previous one.
+    pub fn due(&self, what: K) -> Option<u64> {
         let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if said.get(&what).is_some_and(|last| last.elapsed() < AGAIN) {
-            return false;
+        if let Some((_, suppressed)) = said.get_mut(&what).filter(|(last, _)| last.elapsed() < AGAIN) {
+            *suppressed += 1;
+            return None;
         }
         if said.len() >= KEYS_MAX {
             said.clear();
         }
-        said.insert(what, Instant::now());
-        true
+        Some(said.insert(what, (Instant::now(), 0)).map_or(0, |(_, suppressed)| suppressed))
     }
 
     pub fn was_said(&self, what: &K) -> bool {

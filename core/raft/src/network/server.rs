@@ -244,6 +244,9 @@ impl<S: Service> Shared<S> {
             self.turn_away_if_removed(peer, &out)?;
         }
         Ok(Some(match kind {
+            Kind::Append if peer.class == Class::Control => {
+                reply(out, id, raft.heartbeat(m::append(&body)?), m::put_append_response)
+            }
             Kind::Append => reply(out, id, raft.append_entries(m::append(&body)?), m::put_append_response),
             Kind::Commit => {
                 let told = raft.append_entries(m::append(&body)?);

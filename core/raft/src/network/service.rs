@@ -73,6 +73,13 @@ pub trait RaftService: Send + Sync + 'static {
         &self,
         request: AppendEntriesRequest<Types>,
     ) -> BoxFuture<Result<AppendEntriesResponse<Types>, Unavailable>>;
+    /// An append on the control connection. Its sender takes no replication progress from the response.
+    fn heartbeat(
+        &self,
+        request: AppendEntriesRequest<Types>,
+    ) -> BoxFuture<Result<AppendEntriesResponse<Types>, Unavailable>> {
+        self.append_entries(request)
+    }
     fn vote(&self, request: VoteRequest<Types>) -> BoxFuture<Result<VoteResponse<Types>, Unavailable>>;
     fn pre_vote(&self, request: VoteRequest<Types>) -> BoxFuture<Result<VoteResponse<Types>, Unavailable>>;
     fn transfer_leader(

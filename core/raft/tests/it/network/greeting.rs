@@ -21,7 +21,10 @@ async fn peers_of_one_cluster_talk() {
     let (_, _, forward) = *traffic.iter().find(|(_, class, _)| *class == Class::Forward).unwrap();
     assert_eq!((forward.connects, forward.frames_out, forward.frames_in), (1, 1, 1));
     assert_eq!((forward.bytes_out, forward.bytes_in), (18, 18));
-    assert!(forward.round_trip > Duration::ZERO);
+    assert_eq!(pair.peers.round_trip(2), None, "only pings are measured");
+    pair.peers.ping(2, false);
+    pair.ask("after the pong").await.unwrap();
+    assert!(pair.peers.round_trip(2) > Some(Duration::ZERO));
     // The listener is counted from its side, greetings aside.
     assert_eq!(pair.server.traffic().connects, 1);
 }

@@ -69,9 +69,9 @@ async fn appends_are_pipelined_and_answered_in_order() {
     let first = tokio::select! {
         biased;
         answer = answers.next() => panic!("nothing was released: {answer:?}"),
-        () = pair.node.until(|_| prevs(&pair).len() == 4) => {
-            // The next is not sent before the first is answered.
-            assert_eq!(prevs(&pair), [1, 2, 3, 4]);
+        () = pair.node.until(|_| prevs(&pair).len() >= 6) => {
+            // Four are sent at once, and the others one at a time while the follower stalls.
+            assert!(prevs(&pair).len() < 50);
             pair.node.raft.released.send_replace(1);
             answers.next().await
         }
@@ -181,6 +181,37 @@ async fn a_heartbeat_has_a_short_deadline_and_a_connection_of_its_own() {
     };
     let (stuck, ()) = tokio::join!(stuck, beats);
     assert_eq!(stuck.unwrap(), AppendEntriesResponse::Success);
+}
+
+#[tokio::test]
+async fn a_late_heartbeat_response_counts_once_and_not_for_another_log_position() {
+    let higher = Vote::new(9, 9);
+    for (late, expected) in [
+        (AppendEntriesResponse::Success, AppendEntriesResponse::PartialSuccess(None)),
+        (AppendEntriesResponse::Conflict, AppendEntriesResponse::PartialSuccess(None)),
+        (AppendEntriesResponse::HigherVote(higher), AppendEntriesResponse::HigherVote(higher)),
+    ] {
+        let pair = pair().await;
+        pair.node.raft.released.send_replace(0);
+        *pair.node.raft.answer.lock().unwrap() = Arc::new(Box::new(move |_| late.clone()));
+        let mut client = heartbeat_client(&pair).await;
+        let short = || RPCOption::new(Duration::from_millis(40));
+        // Given up by its caller, as openraft does after one heartbeat interval.
+        let first = client.append_entries(commit(1), RPCOption::new(Duration::from_secs(30)));
+        tokio::select! {
+            response = first => panic!("nothing was released: {response:?}"),
+            () = pair.node.until(|_| prevs(&pair) == [1]) => pair.node.raft.released.send_replace(1),
+        };
+        let deadline = Instant::now() + Duration::from_secs(20);
+        let response = loop {
+            match client.append_entries(commit(2), short()).await {
+                Err(RPCError::Timeout(_)) if Instant::now() < deadline => {}
+                response => break response,
+            }
+        };
+        assert_eq!(response, Ok(expected));
+        assert!(matches!(client.append_entries(commit(2), short()).await, Err(RPCError::Timeout(_))));
+    }
 }
 
 #[tokio::test]
