@@ -18,6 +18,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coracle_store::Flaw;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
@@ -42,7 +43,13 @@ impl Lead {
     fn of(state: &RaftState<Types>) -> Option<Self> {
         let vote = *state.vote_ref();
         let of_this_term = |id: &&LogId| id.leader_id.term == vote.leader_id.term;
-        let index = match state.cluster_committed().filter(of_this_term) {
+        let committed = if Flaw::ReadAtOldTermCommit.is_on() {
+            state.local_committed()
+        } else {
+            // openraft also clears this just after an election, but does not promise to.
+            state.cluster_committed().filter(of_this_term)
+        };
+        let index = match committed {
             Some(committed) => committed.index,
             // Nobody knows yet which entries of former terms are committed: they all may be.
             None => state.log_ids.last().filter(of_this_term)?.index,

@@ -21,6 +21,8 @@ flaws! {
     // The log, the disk and the members.
     /// An entry is acknowledged before it is synced.
     AckBeforeSync,
+    /// A vote is answered before it is synced.
+    VoteBeforeSync,
     /// The log goes on after a sync has failed.
     FailedSyncForgotten,
     /// A checkpoint counts as written before it is synced.
@@ -39,6 +41,8 @@ flaws! {
     // Keys, watches and sessions.
     /// A read is let through by a round that began before it came.
     ReadByOldRound,
+    /// A new leader serves reads at the commit index of an earlier term.
+    ReadAtOldTermCommit,
     /// A snapshot leaves out what is remembered of requests, such as their idempotency keys.
     SnapshotWithoutReplies,
     /// A watch goes on behind compacted history, and tells no gap.

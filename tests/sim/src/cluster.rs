@@ -5,12 +5,14 @@ mod machine;
 mod weather;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use coracle_raft::Start;
 use coracle_raft::files::sim::SimDisk;
+use coracle_raft::types::NodeId;
 use coracle_store::Level;
 use tokio::time::{Instant, sleep};
 
@@ -31,6 +33,8 @@ pub struct Cluster {
     dice: Dice,
     machines: RefCell<Vec<Rc<Machine>>>,
     addresses: Cell<u8>,
+    /// The leader of each term, as far as it was observed.
+    leaders: RefCell<BTreeMap<u64, NodeId>>,
 }
 
 impl Cluster {
@@ -44,8 +48,8 @@ impl Cluster {
             flaw: plan.flaw,
         });
         let weather = Weather::new(dice.of("callers"));
-        let (operator, machines, addresses) = Default::default();
-        let cluster = Rc::new(Self { plan, world, weather, operator, dice, machines, addresses });
+        let (operator, machines, addresses, leaders) = Default::default();
+        let cluster = Rc::new(Self { plan, world, weather, operator, dice, machines, addresses, leaders });
         let hosts: Vec<_> = (0..cluster.plan.founders).map(|_| cluster.host(cluster.plan.build)).collect();
         let members = hosts.iter().map(|host| machine::member(&host.name, host.address.get())).collect();
         let start = Start::Found { members, token: String::new() };
@@ -70,6 +74,7 @@ impl Cluster {
             disk: RefCell::new(SimDisk::new(self.dice.any())),
             disk_millis: self.plan.setup.disk_millis,
             disk_stalls: Cell::new(Instant::now()),
+            disk_slowdown: Cell::new((Duration::ZERO, Instant::now())),
             clock_ahead: Cell::new(0),
             build: Cell::new(build),
         }

@@ -2,6 +2,7 @@
 
 pub mod directory;
 mod disk;
+mod election;
 mod members;
 mod network;
 mod process;
@@ -18,6 +19,7 @@ use futures::future::LocalBoxFuture;
 use crate::cluster::{Cluster, Machine};
 use crate::dice::Dice;
 use crate::story;
+use crate::verdict::Violation;
 
 /// A kind of fault.
 #[derive(Debug)]
@@ -41,6 +43,7 @@ macro_rules! kinds {
 pub const ALL: &[Kind] = kinds! {
     network::loss,
     network::delay,
+    network::slow_links,
     network::isolation,
     network::one_way_cut,
     network::partition,
@@ -60,6 +63,9 @@ pub const ALL: &[Kind] = kinds! {
     disk::io_error,
     disk::full_disk,
     disk::stalled_disk,
+    disk::slow_followers,
+    election::slow_takeover,
+    election::election_blackout,
     directory::empty_directory,
     directory::older_directory,
     directory::copied_directory,
@@ -97,6 +103,19 @@ impl Blow {
             dice: Dice::new(self.dice.any()),
             lasts: self.dice.millis(lasts),
             aim: None,
+        }
+    }
+
+    /// As [`Self::last`], for a fault that must not cause an election. That is checked if no other fault has begun.
+    async fn last_without_election(&self, what: impl Display) {
+        let (weather, began) = (&self.cluster.weather, story::now());
+        let term = || self.cluster.machines().iter().filter_map(|it| Some(it.status()?.term)).max();
+        let before = term();
+        self.last(&what).await;
+        let just_before = began.saturating_sub(Duration::from_millis(1));
+        if weather.faults_begun.get() == 1 && weather.was_quiet(just_before, just_before) && term() != before
+        {
+            story::broken(Violation::new("C14", "", format!("an election began only because {what}")));
         }
     }
 

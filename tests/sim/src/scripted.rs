@@ -1,6 +1,7 @@
 //! What lives have found, step by step: a seed tells another story after each change, and these stay the same.
 
 mod gone;
+mod slow;
 mod timing;
 
 use std::rc::Rc;

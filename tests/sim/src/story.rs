@@ -79,6 +79,15 @@ pub fn tell(who: &str, subject: &str, what: impl Display) {
     }
 }
 
+/// The lines so far that contain `text`, if lines are kept.
+#[cfg(test)]
+pub fn lines_with(text: &str) -> Vec<String> {
+    let matching = |story: &mut Story| {
+        story.lines.iter().flatten().filter(|line| line.what.contains(text)).map(Line::to_string).collect()
+    };
+    with(matching).unwrap_or_default()
+}
+
 pub fn count(what: &'static str, times: u64) {
     with(|story| *story.counts.entry(what).or_default() += times);
 }
@@ -99,7 +108,7 @@ pub fn is_broken() -> bool {
 
 /// Take in what nodes log, and panics, also those that a node catches.
 fn listen() {
-    let ours = Targets::new().with_target("coracle", Level::INFO);
+    let ours = Targets::new().with_target("coracle", Level::INFO).with_target("openraft", Level::ERROR);
     tracing::subscriber::set_global_default(tracing_subscriber::registry().with(ours).with(Logged))
         .expect("nobody else takes the log");
     let print = std::panic::take_hook();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::vec;
 
 use bytes::Bytes;
+use coracle_store::Flaw;
 use futures::Stream;
 use futures::stream;
 use openraft::errors::LeaderChanged;
@@ -213,6 +214,9 @@ impl RaftLogStorage<Types> for Wal {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let durable = self.shared().vote(vote)?;
+        if Flaw::VoteBeforeSync.is_on() {
+            return Ok(());
+        }
         durable.await.map_err(|_| stopped("the writing thread is gone"))?
     }
 

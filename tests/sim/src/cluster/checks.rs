@@ -1,10 +1,10 @@
 //! What must hold of the cluster whatever its callers do: one leader a term, recovery without help, one state.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use coracle_raft::Node;
+use coracle_raft::types::NodeId;
 use coracle_store::{Action, Command, Principal, Store};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
@@ -19,15 +19,40 @@ const AGAIN: Duration = Duration::from_millis(50);
 impl Cluster {
     /// C13, for as long as it holds.
     pub async fn has_one_leader_a_term(&self) -> Verdict {
-        let mut leaders = BTreeMap::new();
         loop {
             for status in self.machines().iter().filter_map(|machine| machine.status()) {
-                let (term, Some(leader)) = (status.term, status.leader) else { continue };
-                let first = *leaders.entry(term).or_insert(leader);
-                ensure!(first == leader, "C13", "", "members {first} and {leader} both lead term {term}");
+                if let Some(leader) = status.leader {
+                    self.note_leader(status.term, leader)?;
+                }
             }
             sleep(4 * AGAIN).await;
         }
+    }
+
+    /// C13: records that a member won a term, which no other member may have won.
+    pub fn note_leader(&self, term: u64, leader: NodeId) -> Verdict {
+        let first = *self.leaders.borrow_mut().entry(term).or_insert(leader);
+        ensure!(first == leader, "C13", "", "members {first} and {leader} both lead term {term}");
+        Ok(())
+    }
+
+    /// C3: after a read barrier on this machine, it has applied every entry that any node had applied before.
+    pub async fn reads_fresh(&self, machine: &Machine) -> Verdict {
+        let owed = (self.world.ledger.borrow().entries.len() as u64).saturating_sub(1);
+        let read = async |node: Node, _| {
+            let deadline = Instant::now() + Duration::from_millis(500);
+            node.read_barrier(deadline).await.map(|()| node.status().applied)
+        };
+        if let Ok(Ok(applied)) = machine.operate(read).await {
+            let name = &machine.host.name;
+            ensure!(
+                applied >= owed,
+                "C3",
+                "",
+                "{name} serves a read at entry {applied}, but entry {owed} was applied before"
+            );
+        }
+        Ok(())
     }
 
     /// C14: a write and a read go through each member, and no change of members is left half-way.

@@ -18,6 +18,8 @@ pub struct Weather {
     pub callers_suffer: Cell<Instant>,
     /// How many are under way.
     pub faults: Cell<u32>,
+    /// How many have begun.
+    pub faults_begun: Cell<u32>,
     /// From when to when the cluster was whole. The last may have no end yet.
     quiet: RefCell<Vec<(Time, Time)>>,
     calm_since: Cell<Option<Time>>,
@@ -25,8 +27,8 @@ pub struct Weather {
 
 impl Weather {
     pub fn new(dice: Dice) -> Self {
-        let (faults, quiet, calm_since) = Default::default();
-        Self { dice, callers_suffer: Cell::new(Instant::now()), faults, quiet, calm_since }
+        let (faults, faults_begun, quiet, calm_since) = Default::default();
+        Self { dice, callers_suffer: Cell::new(Instant::now()), faults, faults_begun, quiet, calm_since }
     }
 
     /// How long a request, an answer or a hang-up is on its way.
@@ -47,6 +49,7 @@ impl Weather {
             *end = story::now().min(*end);
         }
         self.faults.update(|faults| faults + 1);
+        self.faults_begun.update(|faults| faults + 1);
         fault.await;
         self.faults.update(|faults| faults - 1);
     }

@@ -2,9 +2,10 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use coracle_raft::files::sim::{Loss, Operation};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::{Blow, tell};
 use crate::cluster::{DATA, until};
@@ -62,6 +63,17 @@ pub async fn full_disk(blow: &Blow) {
 
 pub async fn stalled_disk(blow: &Blow) {
     let host = &blow.victim().host;
-    host.disk_stalls.update(|until| until.max(Instant::now() + blow.lasts));
+    host.stall_disk(blow.lasts);
     blow.last(format_args!("the disk of {} stands still", host.name)).await;
+}
+
+/// The disks of all followers are slow at once, as volumes on one storage backend are.
+pub async fn slow_followers(blow: &Blow) {
+    let Some(leader) = blow.cluster.leader() else { return };
+    let (part, each) =
+        (blow.part(2500..=5000), Duration::from_millis(blow.dice.pick(&[400, 1200, 1200, 5000])));
+    for follower in blow.others(&leader) {
+        follower.host.slow_down_disk(each, part.lasts);
+    }
+    part.last_without_election(format_args!("each fsync of the followers takes {each:?}")).await;
 }

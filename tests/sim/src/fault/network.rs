@@ -12,7 +12,7 @@ use crate::world::Harm;
 pub const CUT: Harm = Harm::Loss(1.0);
 
 impl Blow {
-    fn harm(&self, from: &Machine, to: &Machine, harm: Harm) {
+    pub(super) fn harm(&self, from: &Machine, to: &Machine, harm: Harm) {
         self.cluster.world.network.harm((from.host.address.get(), to.host.address.get()), harm, self.lasts);
     }
 
@@ -40,6 +40,17 @@ pub async fn delay(blow: &Blow) {
     let (victim, most) = (blow.victim(), blow.dice.pick(&[30, 200, 900]));
     blow.surround(&victim, Harm::Delay(most));
     blow.last(format_args!("packets of {} take up to {most}ms", victim.host.name)).await;
+}
+
+/// The longest round trip that the default timing is documented for, between all machines.
+pub async fn slow_links(blow: &Blow) {
+    let part = blow.part(2500..=5000);
+    for machine in blow.cluster.machines() {
+        for other in blow.others(&machine) {
+            part.harm(&machine, &other, Harm::Latency(75));
+        }
+    }
+    part.last_without_election("all round trips take 150ms more").await;
 }
 
 pub async fn isolation(blow: &Blow) {

@@ -118,8 +118,14 @@ pub async fn upgrade(blow: &Blow) {
     let (older, dice) = (blow.cluster.plan.build, blow.dice.of("hold"));
     let holds = dice.chance(0.3);
     let mut upgraded = Vec::new();
+    let is_older = |machine: &Rc<Machine>| machine.host.build.get() < Level::NEWEST;
     for machine in blow.cluster.machines() {
-        if blow.may_mix_builds() && machine.host.build.get() < Level::NEWEST {
+        if blow.may_mix_builds() && is_older(&machine) {
+            // The level must wait for the last older build, even while that is down.
+            if !blow.others(&machine).iter().any(is_older) && dice.chance(0.3) {
+                blow.part(2000..=3000).keep_down(&machine, "is killed before its upgrade").await;
+                dice.rest(500..=1000).await;
+            }
             install(blow, &machine, Level::NEWEST, holds).await;
             upgraded.push(machine);
         }

@@ -11,12 +11,17 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Machine, until};
 use crate::plan::{Plan, Wishes};
+use crate::story;
 use crate::world::Harm;
 
 const SESSION: SessionId = SessionId(1);
 
 /// Runs `steps` on a new cluster of three nodes with these timings, without waiting for a leader first.
-fn run(timings: [Timing; 3], round_trip: Duration, steps: impl AsyncFnOnce(Rc<Cluster>) + 'static) {
+pub(super) fn run(
+    timings: [Timing; 3],
+    round_trip: Duration,
+    steps: impl AsyncFnOnce(Rc<Cluster>) + 'static,
+) {
     let mut plan = Plan { founders: 3, build: Level::NEWEST, ..Plan::draw(0, &Wishes::default()) };
     (plan.setup.network_millis, plan.setup.disk_millis) = (3, 1);
     let life = crate::life::run(&plan, true, |cluster| {
@@ -32,12 +37,12 @@ fn run(timings: [Timing; 3], round_trip: Duration, steps: impl AsyncFnOnce(Rc<Cl
     assert!(life.violation().is_none(), "{}", life.story(true));
 }
 
-fn deadline() -> Instant {
+pub(super) fn deadline() -> Instant {
     Instant::now() + Duration::from_secs(10)
 }
 
 /// Whether a write and a linearizable read through this machine succeed.
-async fn serves(machine: &Machine) -> bool {
+pub(super) async fn serves(machine: &Machine) -> bool {
     let probe = async |node: Node, _| {
         let principal = Principal("probe".into());
         let command = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Noop };
@@ -47,7 +52,7 @@ async fn serves(machine: &Machine) -> bool {
 }
 
 /// Waits until every machine serves, and returns the leader.
-async fn ready(cluster: &Cluster) -> Rc<Machine> {
+pub(super) async fn ready(cluster: &Cluster) -> Rc<Machine> {
     for machine in cluster.machines() {
         while !serves(&machine).await {
             sleep(Duration::from_millis(100)).await;
@@ -56,7 +61,7 @@ async fn ready(cluster: &Cluster) -> Rc<Machine> {
     cluster.leader().expect("a cluster that serves has a leader")
 }
 
-async fn open_session(machine: &Machine) {
+pub(super) async fn open_session(machine: &Machine) {
     let open = machine.run(async |app: App| {
         let caller = Caller::new(Principal("ann".into()), Instant::now(), deadline());
         session::open(&app, caller, OpenSession::new(SESSION, Millis(60_000))).await.is_ok()
@@ -64,12 +69,12 @@ async fn open_session(machine: &Machine) {
     assert_eq!(open.await, Ok(true));
 }
 
-async fn renew(machine: &Machine) -> Result<Duration, RenewError> {
+pub(super) async fn renew(machine: &Machine) -> Result<Duration, RenewError> {
     machine.operate(async |node: Node, _| node.renew(SESSION, deadline()).await).await.expect("the node runs")
 }
 
 /// Kills the leader and returns how long the cluster takes to elect another one.
-async fn fail_over(cluster: &Cluster, leader: &Rc<Machine>) -> Duration {
+pub(super) async fn fail_over(cluster: &Cluster, leader: &Rc<Machine>) -> Duration {
     let killed = Instant::now();
     cluster.switch_off(leader);
     until(|| cluster.leader().is_some()).await;
@@ -88,11 +93,12 @@ fn failover_time_follows_the_election_timeout() {
     }
 }
 
-/// The timings are those that the operations guide recommends: two round trips, and five heartbeat intervals.
+/// The timings are those that the operations guide recommends: one round trip, and five heartbeat intervals.
+/// The defaults are documented for up to 150 ms.
 #[test]
-fn distant_nodes_work_with_long_timeouts() {
-    for round_trip in [400, 1500] {
-        let timing = Timing::from_millis(2 * round_trip, 10 * round_trip);
+fn distant_nodes_work_with_the_documented_timing() {
+    for (round_trip, heartbeat) in [(80, 100), (150, 100), (300, 300), (1500, 1500)] {
+        let timing = Timing::from_millis(heartbeat, 5 * heartbeat);
         run([timing; 3], Duration::from_millis(round_trip), async |cluster| {
             let leader = ready(&cluster).await;
             let term = leader.status().unwrap().term;
@@ -109,6 +115,7 @@ fn distant_nodes_work_with_long_timeouts() {
                 assert!(members.iter().all(|member| member.reachable != Some(false)), "{members:?}");
             }
             assert_eq!(leader.status().unwrap().term, term);
+            assert_eq!(story::lines_with("round trip"), [""; 0]);
 
             let handover = async |node: Node, _| {
                 node.let_another_lead(Instant::now() + node.timing().handover_timeout()).await
@@ -126,11 +133,15 @@ fn distant_nodes_work_with_long_timeouts() {
     }
 }
 
-/// Shows that the round trip of the test above needs its settings.
 #[test]
-fn distant_nodes_do_not_work_with_the_defaults() {
-    run([Timing::DEFAULT; 3], Duration::from_millis(400), async |cluster| {
+fn nodes_that_are_too_distant_for_their_timing_log_the_round_trip() {
+    run([Timing::DEFAULT; 3], Duration::from_millis(600), async |cluster| {
         assert!(timeout(Duration::from_secs(30), ready(&cluster)).await.is_err());
+        let warnings = story::lines_with("the round trip to a member is too long");
+        assert_eq!(warnings.len(), 6, "one for each node and peer: {warnings:#?}");
+        assert!(warnings.iter().all(|line| line.contains("round_trip=60")), "{warnings:#?}");
+        let why = cluster.door(0).look(Node::why_no_leader).flatten().unwrap();
+        assert!(why.contains("takes 60") && why.contains("--election-timeout"), "{why}");
     });
 }
 

@@ -31,6 +31,8 @@ pub enum Harm {
     Loss(f64),
     /// Each takes up to so many milliseconds longer.
     Delay(u64),
+    /// Each takes exactly so many milliseconds longer.
+    Latency(u64),
 }
 
 /// From one machine to another.
@@ -109,7 +111,9 @@ impl Network {
             resend *= 2;
         }
         let delay: u64 = harms(sent).map(|harm| if let Harm::Delay(most) = harm { most } else { 0 }).sum();
-        let arrival = sent + *distance + dice.millis(0..=*latency + delay);
+        let fixed = harms(sent).map(|harm| if let Harm::Latency(millis) = harm { millis } else { 0 }).max();
+        let arrival =
+            sent + *distance + Duration::from_millis(fixed.unwrap_or(0)) + dice.millis(0..=*latency + delay);
         *last_arrival = arrival.max(*last_arrival);
         arrival
     }

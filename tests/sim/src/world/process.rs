@@ -34,10 +34,23 @@ pub struct Host {
     pub disk_millis: u64,
     /// Until then none of it gets done.
     pub disk_stalls: Cell<Instant>,
+    /// How much longer each piece of work takes, and until when.
+    pub disk_slowdown: Cell<(Duration, Instant)>,
     /// How far the wall clock is ahead, in milliseconds.
     pub clock_ahead: Cell<i64>,
     /// The highest level that the installed build knows.
     pub build: Cell<Level>,
+}
+
+impl Host {
+    /// Makes each piece of disk work take `each` longer, for the time `lasts`.
+    pub fn slow_down_disk(&self, each: Duration, lasts: Duration) {
+        self.disk_slowdown.set((each, Instant::now() + lasts));
+    }
+
+    pub fn stall_disk(&self, lasts: Duration) {
+        self.disk_stalls.update(|until| until.max(Instant::now() + lasts));
+    }
 }
 
 /// See the module.
@@ -157,7 +170,9 @@ impl Simulated for Process {
     }
 
     fn disk_time(&self) -> Duration {
-        (self.host.disk_stalls.get() - Instant::now()) + self.dice.millis(0..=self.host.disk_millis)
+        let (now, (slowdown, until)) = (Instant::now(), self.host.disk_slowdown.get());
+        (self.host.disk_stalls.get() - now).max(slowdown.min(until - now))
+            + self.dice.millis(0..=self.host.disk_millis)
     }
 
     fn listen(&self, address: SocketAddr) -> io::Result<Arrivals> {

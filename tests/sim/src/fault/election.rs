@@ -1,0 +1,126 @@
+//! Faults aimed at an election and at a new leader's first moments, which are too short for random timing to hit.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_app::App;
+use coracle_raft::Node;
+use coracle_raft::files::sim::Loss;
+use coracle_store::{Action, Command, Principal};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::network::CUT;
+use super::{Blow, tell};
+use crate::cluster::Machine;
+use crate::story;
+
+/// How long to wait for an election.
+const ELECTION: Duration = Duration::from_secs(3);
+/// An fsync that lets an election succeed, and separates its steps by more than [`POLL`].
+const SLOW_FSYNC: Duration = Duration::from_millis(40);
+const POLL: Duration = Duration::from_millis(10);
+
+impl Blow {
+    /// The leader and its term, if the others can elect a successor without it.
+    fn replaceable_leader(&self) -> Option<(Rc<Machine>, u64)> {
+        let leader = self.cluster.leader().filter(|_| self.cluster.machines().len() >= 3)?;
+        let term = leader.status()?.term;
+        Some((leader, term))
+    }
+
+    /// The first machine that wins a later term. It is returned at once, long before it tells clients that it leads.
+    async fn next_winner(&self, after: u64) -> Option<Rc<Machine>> {
+        let won = |node: &Node| {
+            let (_, term) = node.cluster_and_term();
+            (term > after && node.members().iter().any(|it| it.leader && it.id == node.id()))
+                .then(|| (term, node.id()))
+        };
+        let winner = async {
+            loop {
+                for machine in self.cluster.machines() {
+                    if let Some((term, id)) = machine.look(won).flatten() {
+                        tell(format_args!("{} has just won term {term}", machine.host.name));
+                        self.cluster.note_leader(term, id).unwrap_or_else(story::broken);
+                        return machine;
+                    }
+                }
+                sleep(POLL).await;
+            }
+        };
+        timeout(ELECTION, winner).await.ok()
+    }
+
+    /// Runs `fault` while each machine is asked for one linearizable read after another.
+    async fn with_readers(&self, fault: impl Future<Output = ()>) {
+        let reader = async |machine: Rc<Machine>| {
+            loop {
+                self.cluster.reads_fresh(&machine).await.unwrap_or_else(story::broken);
+                self.dice.rest(10..=200).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = fault => {}
+            _ = join_all(self.cluster.machines().into_iter().map(reader)) => {}
+        }
+    }
+}
+
+/// The leader commits a write, and is muted before any follower learns that. Its successor then cannot commit the first entry
+/// of its term for a while, so it does not know what is committed. Clients read at every node throughout.
+pub async fn slow_takeover(blow: &Blow) {
+    let Some((leader, term)) = blow.replaceable_leader() else { return };
+    let takeover = async {
+        let (followers, muted) = (blow.others(&leader), blow.part(2000..=4500));
+        for machine in blow.cluster.machines() {
+            machine.host.slow_down_disk(SLOW_FSYNC, muted.lasts);
+        }
+        let principal = Principal("probe".into());
+        let write = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Noop };
+        drop(leader.operate(async move |node: Node, app: App| node.propose(&write, app.deadline()).await));
+        // The entry has been sent, and no follower has synced it yet.
+        sleep(SLOW_FSYNC / 2).await;
+        for follower in &followers {
+            muted.harm(&leader, follower, CUT);
+        }
+        tell(format_args!(
+            "{} is heard by no peer for {:?}, right after a write",
+            leader.host.name, muted.lasts
+        ));
+        let end = Instant::now() + muted.lasts;
+        if let Some(winner) = blow.next_winner(term).await {
+            // Its followers are now syncing its vote, so they will respond to heartbeats. The first entry needs another sync.
+            sleep(SLOW_FSYNC / 2).await;
+            // A new leader holds clients back for up to two seconds while it waits for that entry.
+            let stall = blow.part(1800..=3500);
+            for follower in blow.others(&winner) {
+                follower.host.stall_disk(stall.lasts);
+            }
+            stall.last("the disks of its followers stand still").await;
+        }
+        tokio::time::sleep_until(end).await;
+    };
+    blow.with_readers(takeover).await;
+}
+
+/// The voters' disks stall during an election, and all machines lose power the moment it is won. The winner returns last, so
+/// that the others hold an election with the votes that their disks have kept.
+pub async fn election_blackout(blow: &Blow) {
+    let Some((leader, term)) = blow.replaceable_leader() else { return };
+    let heir = blow.dice.pick(&blow.others(&leader));
+    let Some(id) = blow.id_of(&heir) else { return };
+    let stall = blow.dice.millis(50..=700);
+    for voter in blow.others(&heir) {
+        voter.host.stall_disk(stall);
+    }
+    tell(format_args!("{} is to lead, and all other disks stand still for {stall:?}", heir.host.name));
+    drop(leader.operate(async move |node: Node, app: App| node.transfer(id, app.deadline()).await));
+    let Some(winner) = blow.next_winner(term).await else { return };
+    let cut_power = async |machine: Rc<Machine>| {
+        let down = blow.part(if Rc::ptr_eq(&machine, &winner) { 2500..=3500 } else { 10..=300 });
+        machine.loss.set(Loss::All);
+        down.keep_down(&machine, "loses power").await;
+    };
+    join_all(blow.cluster.machines().into_iter().map(cut_power)).await;
+}

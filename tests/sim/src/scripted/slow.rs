@@ -1,0 +1,135 @@
+//! Slow links and slow disks with the default timing. All durations are simulated time.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_raft::network::Class;
+use coracle_raft::{Node, Timing};
+use coracle_store::{Action, Command, Principal};
+use futures::future::{join, join_all};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::timing::{deadline, open_session, ready, renew, run};
+use crate::cluster::{Cluster, Machine, until};
+use crate::story;
+
+const LONG: Duration = Duration::from_mins(5);
+
+fn followers(cluster: &Cluster, leader: &Rc<Machine>) -> Vec<Rc<Machine>> {
+    cluster.machines().into_iter().filter(|machine| !Rc::ptr_eq(machine, leader)).collect()
+}
+
+/// Starts a write, which resolves to how long it took if it succeeded.
+fn write(machine: &Machine) -> impl Future<Output = Option<Duration>> + use<> {
+    let write = machine.operate(async |node: Node, _| {
+        let (began, principal) = (Instant::now(), Principal("writer".into()));
+        let command = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Noop };
+        node.propose(&command, began + LONG).await.ok().map(|_| began.elapsed())
+    });
+    async { write.await.ok().flatten() }
+}
+
+/// For `seconds`, writes 20 times a second and requires prompt reads and renewals on every machine, all in one term.
+/// Returns how long each write took.
+async fn load(cluster: &Cluster, leader: &Machine, seconds: u64) -> Vec<Duration> {
+    let (term, end) = (leader.status().unwrap().term, Instant::now() + Duration::from_secs(seconds));
+    let writer = async {
+        let mut writes = Vec::new();
+        while Instant::now() < end {
+            writes.push(write(leader));
+            sleep(Duration::from_millis(50)).await;
+        }
+        join_all(writes).await
+    };
+    let reader = async |machine: Rc<Machine>| {
+        while Instant::now() < end {
+            let read =
+                async |node: Node, _| node.read_barrier(Instant::now() + Duration::from_millis(500)).await;
+            assert_eq!(machine.operate(read).await, Ok(Ok(())));
+            assert!(matches!(timeout(Duration::from_millis(500), renew(&machine)).await, Ok(Ok(_))));
+            sleep(Duration::from_millis(200)).await;
+        }
+    };
+    let (writes, _) = join(writer, join_all(cluster.machines().into_iter().map(reader))).await;
+    assert!(cluster.machines().iter().all(|machine| machine.status().unwrap().term == term));
+    writes.into_iter().map(|took| took.expect("every write succeeds")).collect()
+}
+
+#[test]
+fn slow_fsyncs_on_all_followers_delay_only_writes() {
+    for (fsync, seconds) in [(Duration::from_millis(1200), 10), (Duration::from_secs(8), 30)] {
+        run([Timing::DEFAULT; 3], Duration::ZERO, async move |cluster| {
+            let leader = ready(&cluster).await;
+            open_session(&leader).await;
+            for follower in followers(&cluster, &leader) {
+                follower.host.slow_down_disk(fsync, LONG);
+            }
+            for took in load(&cluster, &leader, seconds).await {
+                assert!((fsync..5 * fsync).contains(&took), "a write took {took:?} with fsyncs of {fsync:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_follower_with_slow_fsyncs_serves_current_reads() {
+    run([Timing::DEFAULT; 3], Duration::ZERO, async |cluster| {
+        let leader = ready(&cluster).await;
+        open_session(&leader).await;
+        followers(&cluster, &leader)[0].host.slow_down_disk(Duration::from_secs(3), LONG);
+        let slowest = load(&cluster, &leader, 10).await.into_iter().max();
+        assert!(slowest < Some(Duration::from_millis(100)), "{slowest:?}");
+    });
+}
+
+#[test]
+fn round_trips_are_measured_on_an_idle_cluster() {
+    run([Timing::DEFAULT; 3], Duration::ZERO, async |cluster| {
+        ready(&cluster).await;
+        for millis in [70, 20] {
+            let real = Duration::from_millis(millis);
+            cluster.world.network.set_round_trip(real);
+            sleep(Duration::from_secs(4)).await;
+            for machine in cluster.machines() {
+                let mut links = machine.look(|node| node.figures().traffic).unwrap();
+                links.retain(|(_, class, _)| *class != Class::Snapshot);
+                assert_eq!(links.len(), 6);
+                for (peer, class, traffic) in links {
+                    let measured = traffic.round_trip;
+                    let is_right = (real..real + Duration::from_millis(10)).contains(&measured);
+                    assert!(is_right, "{measured:?} instead of {real:?} to {peer} for {class:?}");
+                }
+            }
+        }
+    });
+}
+
+/// The first change is in the log and cannot commit. The second is retried by a client for over a minute.
+#[test]
+fn a_membership_change_that_cannot_commit_is_logged_once_a_minute() {
+    for are_followers_down in [false, true] {
+        run([Timing::DEFAULT; 3], Duration::ZERO, async move |cluster| {
+            let leader = ready(&cluster).await;
+            sleep(Duration::from_secs(3)).await;
+            let followers = followers(&cluster, &leader);
+            followers.iter().for_each(|follower| follower.host.stall_disk(LONG));
+            let moved = "http://moved:7070";
+            let _ = leader.operate(async |node: Node, _| node.here(None, Some(moved.into()))).await;
+            until(|| leader.look(Node::members).unwrap().iter().any(|it| it.member.client == moved)).await;
+            if are_followers_down {
+                followers.iter().for_each(|follower| follower.hold_down());
+            }
+            let id = leader.status().unwrap().id % 3 + 1;
+            let end = Instant::now() + Duration::from_secs(70);
+            while Instant::now() < end {
+                let remove = async move |node: Node, _| node.remove(id, deadline()).await;
+                assert!(leader.operate(remove).await.unwrap().is_err());
+            }
+            assert_eq!(story::lines_with("step error"), [""; 0], "openraft logs no rejection");
+            let warnings = story::lines_with("a membership change cannot be committed");
+            let (first, last) = (warnings.first().unwrap(), warnings.last().unwrap());
+            assert!((2..=3).contains(&warnings.len()), "{warnings:#?}");
+            assert!(first.contains("repeated=0") && !last.contains("repeated=0"), "{warnings:#?}");
+        });
+    }
+}
