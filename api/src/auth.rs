@@ -1,11 +1,16 @@
 //! Who may do what: roles, users, tokens.
 
+mod inspect;
+mod tokens;
+
 use std::io::{self, Read};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
+pub use self::inspect::{Check, DryRun, MeV2, Rejection, RoleDeleted, RoleV2};
+pub use self::tokens::{LoginInfo, OwnTokenConfig, Rotation, TOKEN_EXPIRES, TokenV2};
 use crate::{Instant, Span};
 
 /// A password or a token. It is never printed by accident.
@@ -22,6 +27,9 @@ impl std::fmt::Debug for Secret {
 
 /// What every token begins with, for people and for programs that look for leaked ones.
 pub const TOKEN_PREFIX: &str = "cor_";
+
+/// A password with fewer characters is accepted by default, but causes a warning.
+pub const WEAK_PASSWORD: usize = 8;
 
 /// Whether a token stands where a name or a path should: that is refused without repeating it.
 #[must_use]

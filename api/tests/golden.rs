@@ -20,6 +20,28 @@ fn refused<T: DeserializeOwned + Debug>(json: &str, why: &str) {
 }
 
 #[test]
+fn access() {
+    let times = r#""made":"2026-01-01T00:00:00Z","expires":"2026-04-01T00:00:00Z""#;
+    let token = format!(
+        r#"{{"name":"ann.ci","roles":[],"user":"ann",{times},"revision":7,"self_issued":true,"previous_expires":"2026-01-01T01:00:00Z","last_used":"2026-01-02T00:00:00Z"}}"#
+    );
+    golden::<auth::TokenV2>(&token);
+    assert_eq!(serde_json::from_str::<auth::Token>(&token).unwrap().revision, 7);
+    golden::<auth::LoginInfo>(&format!(r#"{{{times},"last_used":"2026-01-02T00:00:00Z"}}"#));
+    golden::<auth::MeV2>(
+        r#"{"principal":"token:ci","closed":true,"roles":["r"],"allow":["read backup"],"token_name":"ci","expires":"2026-04-01T00:00:00Z"}"#,
+    );
+    golden::<auth::RoleV2>(r#"{"name":"r","allow":[],"limits":{},"bytes":1,"revision":7,"warnings":["w"]}"#);
+    golden::<auth::RoleDeleted>(r#"{"deleted":1,"revision":7,"removed_from":["token:ci"]}"#);
+    golden::<auth::Rotation>(r#"{"overlap":"10m","token":"cor_a"}"#);
+    golden::<auth::OwnTokenConfig>(r#"{"ttl":"10m","token":"cor_a"}"#);
+    golden::<auth::Check>(r#"{"allowed":false,"missing":["read kv/a"],"expired":false}"#);
+    golden::<auth::DryRun>(
+        r#"{"active":true,"rejections":[{"principal":"token:ci","from":"10.0.0.7","reason":"missing permission","missing":["read kv/a"],"request":"/v1/kv","count":2,"last_seen":"2026-01-02T00:00:00Z"}],"dropped":0}"#,
+    );
+}
+
+#[test]
 fn kv() {
     let entry: Entry = golden(
         r#"{"key":"app/color","value":"blue","content_type":"text/plain; charset=utf-8","create_revision":41,"mod_revision":43,"version":2,"session":"7587d8aa00000001"}"#,

@@ -95,7 +95,7 @@ spec:
               value: coracle-0=coracle-0.$(PEERS):7071,coracle-1=coracle-1.$(PEERS):7071,coracle-2=coracle-2.$(PEERS):7071
             - name: CORACLE_ALLOWED_HOST
               value: coracle,coracle.$(POD_NAMESPACE),*.$(POD_NAMESPACE).svc,*.$(POD_NAMESPACE).svc.cluster.local
-            # The first administrator's, which a pod also shows when it joins.
+            # The first admin token. Pods also join with it, until you replace it with a join token (docs/INSTALLING.md).
             - name: CORACLE_ADMIN_TOKEN_FILE
               value: /etc/coracle/admin.token
             - name: CORACLE_DEFAULT_PEER_SECRET_FILE

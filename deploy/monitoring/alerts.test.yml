@@ -284,6 +284,20 @@ tests:
           - exp_labels: {severity: warning, job: coracle, queue: mail}
             exp_annotations: {summary: "Messages wait in queue mail of coracle"}
 
+  - name: "CoracleTokenExpires: once per cluster, until the token is rotated"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_tokens_expiring{job="coracle", instance="a"}', values: 0 0 1 1 0 0}
+      - {series: 'coracle_tokens_expiring{job="coracle", instance="b"}', values: 0 0 1 1 0 0}
+    alert_rule_test:
+      - {alertname: CoracleTokenExpires, eval_time: 1m, exp_alerts: []}
+      - alertname: CoracleTokenExpires
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "Access tokens of coracle expire within a week"}
+      - {alertname: CoracleTokenExpires, eval_time: 5m, exp_alerts: []}
+
   - name: "CoracleCertificateExpires: two weeks ahead; the test begins at time 0"
     interval: 1m
     input_series:

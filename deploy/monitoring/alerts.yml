@@ -146,6 +146,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.setting }} of {{ $labels.instance }} is valid for less than two weeks"
+      - alert: CoracleTokenExpires
+        expr: max by (job) (coracle_tokens_expiring) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Access tokens of {{ $labels.job }} expire within a week"
       - alert: CoracleCredentialsRefused
         expr: coracle_credentials_refused == 1
         for: 5m

@@ -1,5 +1,7 @@
 //! `init`, `whoami` and `auth`: close a cluster and open it again, log in and out. Below: `role`, `user`, `token`.
 
+pub mod advice;
+mod members;
 pub mod role;
 pub mod token;
 mod token_file;
@@ -8,15 +10,16 @@ pub mod user;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use coracle_client::api::Code;
 use coracle_client::api::auth::{Secret, Status};
+use coracle_client::api::{Code, Span};
 use coracle_client::{Coracle, quote};
 use serde_json::json;
 
+use self::members::DryRun;
 use self::token_file::TokenFile;
 use crate::bytes_arg::readable;
 use crate::connection::Connection;
-use crate::exit::{Failure, REFUSED};
+use crate::exit::{Failure, REFUSED, UNAVAILABLE};
 use crate::output::{Format, Output};
 use crate::proof::Proof;
 
@@ -24,26 +27,42 @@ use crate::proof::Proof;
 const ADMIN: &str = "admin";
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:\n  coracle init\n  coracle init /etc/coracle/admin.token\n\n\
-                        The token is written first, with mode 0600. If the file is there, its token is taken: so the command can be repeated.")]
+#[command(
+    after_help = "Examples:\n  coracle init --dry-run\n  coracle init\n  coracle init /etc/coracle/admin.token\n\n\
+                        The token is written first, with mode 0600. If the file is there, its token is taken: so the command can be repeated."
+)]
 pub struct Init {
     /// Where the administrator's token goes
     #[arg(default_value = "admin.token")]
     file: PathBuf,
+    /// Change nothing; list the clients that would be rejected, and exit with code 4 if there are any
+    #[arg(long)]
+    dry_run: bool,
+    /// With --dry-run, list only the clients that were seen within this time [default: since each node started]
+    #[arg(long, value_name = "DURATION", requires = "dry_run")]
+    since: Option<Span>,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum Auth {
-    /// Whether the cluster is closed
+    /// Show whether authentication is enabled and, if not, which clients would be rejected
     #[command(after_help = "Example:\n  coracle auth status -o raw")]
     Status,
+    /// Check whether a role, user or token has a permission; exits with code 4 if not
+    #[command(after_help = "Example:\n  coracle auth check token:ci 'write locks/deploy'")]
+    Check {
+        /// Whose permissions to check: role:NAME, user:NAME or token:NAME
+        subject: String,
+        /// The permission, written as a rule
+        rule: String,
+    },
     /// Let everybody do everything; roles, users and tokens stay
     #[command(after_help = "Example:\n  coracle auth open")]
     Open,
     /// Close a cluster that has an administrator; `coracle init` makes the first
     #[command(after_help = "Example:\n  coracle auth close")]
     Close,
-    /// Print a token of 12 hours for the password of --user
+    /// Log in with the password of --user, and print a token that is valid for 12 hours by default
     #[command(after_help = "Example:\n  export CORACLE_TOKEN=$(coracle auth login --user ann)")]
     Login,
     /// End the token of a login
@@ -52,12 +71,17 @@ pub enum Auth {
 }
 
 pub async fn init(connection: &Connection, init: Init) -> Result<(), Failure> {
+    if init.dry_run {
+        return dry_run(connection, init.since).await;
+    }
     let client = connection.nameless().client()?;
     if connection.curl {
         say!("coracle: draw the token first, and keep it: TOKEN=$(coracle token draw)");
         return Ok(client.auth().init(&Secret("shown".to_owned())).await.map(drop)?);
     }
     let file = TokenFile::found_or_drawn(&init.file)?;
+    let is_repeated =
+        file.is_reused() && client.with_token(&file.token)?.auth().status().await.is_ok_and(|it| it.closed);
     if let Err(error) = client.auth().init(&file.token).await {
         file.discard_after(&error);
         if !matches!(error.code(), Some(Code::Unauthenticated | Code::PermissionDenied)) {
@@ -72,32 +96,58 @@ pub async fn init(connection: &Connection, init: Init) -> Result<(), Failure> {
         quote(&path)
     );
     let others = others(&client.with_token(&file.token)?).await?;
+    if !is_repeated && !others.is_empty() {
+        say!(
+            "coracle: warning: while authentication was disabled, any client could have created these or changed their roles, so review them: {}",
+            names(&others)
+        );
+    }
     let fields = [("token file", path.clone()), ("also let in", names(&others))];
     connection.output().item(&json!({"closed": true, "token_file": path, "others": others}), &fields)
 }
 
-/// Those that are let in beside the administrator, with a warning: anybody may have made them.
+async fn dry_run(connection: &Connection, since: Option<Span>) -> Result<(), Failure> {
+    if connection.curl {
+        say!("coracle: send this request to every member");
+        return Ok(connection.client()?.auth().dry_run().await.map(drop)?);
+    }
+    let is_enabled = match connection.client()?.auth().status().await {
+        Err(error) if error.code() == Some(Code::Unauthenticated) => true,
+        status => status?.closed,
+    };
+    if is_enabled {
+        let text = "authentication is already enabled; the audit log lists the requests that are rejected";
+        return Err(Failure::Coded(REFUSED, text.to_owned()));
+    }
+    let report = DryRun::collect(connection, since).await?;
+    if !report.active && report.unreachable.is_empty() {
+        let text = "no role exists, so every client would be rejected. The dry run starts when you create the first role with `coracle role set`";
+        return Err(Failure::Coded(REFUSED, text.to_owned()));
+    }
+    let count = ("clients", report.would_reject.len().to_string());
+    connection.output().item(&report, &[vec![count], report.fields()].concat())?;
+    match (report.would_reject.is_empty(), report.unreachable.is_empty()) {
+        (false, _) => Err(Failure::Exit(REFUSED)),
+        (_, false) => Err(Failure::Exit(UNAVAILABLE)),
+        _ => Ok(()),
+    }
+}
+
+/// The users and tokens other than the administrator.
 async fn others(client: &Coracle) -> Result<Vec<String>, Failure> {
     let users = client.auth().users().await?.into_iter().map(|user| format!("user:{}", user.name));
     let tokens = client.auth().tokens().await?.into_iter().filter(|token| token.name != ADMIN);
-    let others: Vec<_> = users.chain(tokens.map(|token| format!("token:{}", token.name))).collect();
-    if !others.is_empty() {
-        say!(
-            "coracle: warning: these are let in, too, and while the cluster was open anybody could make them or change their roles: {}",
-            names(&others)
-        );
-    }
-    Ok(others)
+    Ok(users.chain(tokens.map(|token| format!("token:{}", token.name))).collect())
 }
 
 pub async fn whoami(connection: &Connection) -> Result<(), Failure> {
-    let me = connection.client()?.auth().me().await?;
+    let me = connection.client()?.auth().me_v2().await?;
     let cluster = if me.closed { "closed" } else { "open: everybody may do everything" };
-    let mut fields = vec![
-        ("principal", readable(me.principal.as_bytes())),
-        ("cluster", cluster.to_owned()),
-        ("roles", names(&me.roles)),
-    ];
+    let mut fields = vec![("principal", readable(me.principal.as_bytes())), ("cluster", cluster.to_owned())];
+    fields.extend(me.token_name.as_ref().map(|name| ("token", readable(name.as_bytes()))));
+    let never = me.token_name.as_ref().map(|_| "never".to_owned());
+    fields.extend(me.expires.map(|end| end.to_string()).or(never).map(|end| ("expires", end)));
+    fields.push(("roles", names(&me.roles)));
     fields.extend(me.allow.iter().map(|rule| ("allow", readable(rule.as_bytes()))));
     connection.output().item(&me, &fields)
 }
@@ -109,7 +159,26 @@ pub async fn run(connection: &Connection, auth: Auth) -> Result<(), Failure> {
             .item(&status, &[("cluster", if status.closed { "closed" } else { "open" }.to_owned())])
     };
     match auth {
-        Auth::Status => shown(connection.client()?.auth().status().await?),
+        Auth::Status => {
+            let auth = connection.client()?.auth();
+            let status = auth.status().await?;
+            // Older servers have no dry run.
+            let is_brief = status.closed || connection.output().format_or(Format::Json) == Format::Raw;
+            if is_brief || !auth.dry_run().await.is_ok_and(|it| it.active) {
+                return shown(status);
+            }
+            let report = DryRun::collect(connection, None).await?;
+            let fields = [vec![("cluster", "open".to_owned())], report.fields()].concat();
+            connection.output().item(&json!({"closed": false, "dry_run": report}), &fields)
+        }
+        Auth::Check { subject, rule } => {
+            let check = connection.client()?.auth().check(&subject, &rule).await?;
+            let mut fields = vec![("allowed", check.allowed.to_string())];
+            fields.extend(check.expired.then(|| ("reason", "the token has expired".to_owned())));
+            fields.extend(check.missing.iter().map(|rule| ("missing", readable(rule.as_bytes()))));
+            connection.output().item(&check, &fields)?;
+            if check.allowed { Ok(()) } else { Err(Failure::Exit(REFUSED)) }
+        }
         Auth::Open => shown(connection.client()?.auth().set_closed(false).await?),
         Auth::Close => shown(connection.client()?.auth().set_closed(true).await?),
         Auth::Login => {

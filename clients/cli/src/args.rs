@@ -260,9 +260,9 @@ mod tests {
         let promised = "
             serve dev txn events compact hash bench completion version elect ready init whoami
             role set|show|ls|list|rm|delete
-            user add|set|password|show|ls|list|rm|delete
-            token new|show|ls|list|revoke|draw|rescue
-            auth status|open|close|login|logout
+            user add|set|password|show|logins|ls|list|rm|delete
+            token new|rotate|show|ls|list|revoke|draw|rescue
+            auth status|check|open|close|login|logout
             kv get|put|del|ls|tree|watch|history|edit|import|export
             session ls|show|rm|new
             lock ls|show|break|transfer

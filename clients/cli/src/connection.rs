@@ -167,6 +167,7 @@ impl Connection {
             .tls(tls)
             .deadline(self.timeout.map_or(TIMEOUT, Span::as_duration))
             .fail_fast(self.timeout.is_none())
+            .on_token_expiry(crate::access::advice::token_expires)
             .stale(self.stale)
             .show_only(self.curl);
         if self.curl || !self.is_trusted(urls) { Ok(builder) } else { self.proof.give(builder) }

@@ -155,6 +155,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                     Command::Serve(_) | Command::Cert(_) | Command::Completion { .. } => unreachable!(),
                 }
             });
+            let usable = runtime.block_on(access::advice::usable_prefixes(connection, &result));
             // The client gives back what was dropped. A look-up of a name that hangs must not keep the process.
             runtime.shutdown_timeout(std::time::Duration::from_secs(1));
             if let Err(Failure::Client(error @ Error::Unreachable { .. })) = &result {
@@ -181,6 +182,9 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
             {
                 say!("coracle: {error}");
                 say!("coracle: {advice}");
+                if let Some(prefixes) = usable {
+                    say!("coracle: {prefixes}");
+                }
                 return Err(Failure::Exit(exit::NOT_ALLOWED));
             }
             result

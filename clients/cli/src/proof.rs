@@ -232,6 +232,9 @@ impl Proof {
                     "the token is that of {place}. An administrator makes another by `coracle token new`, and its own by `coracle token rescue`"
                 )
             }
+            (Code::PermissionDenied, _, Some("admin *")) => {
+                "this needs an administrator. For your own tokens, use `coracle token rotate` or `coracle token new NAME --own`".to_owned()
+            }
             (Code::PermissionDenied, _, Some(rule)) if rule.ends_with("/*") => format!(
                 "`coracle whoami` shows your rules. A list or watch needs a prefix that lies within one, or else {}",
                 quote(rule)

@@ -1,10 +1,10 @@
 //! Who may do what: roles, users, tokens, and whether the cluster is closed.
 
-use coracle_api::Deleted;
 use coracle_api::auth::{
-    Init, LoggedIn, Login, Me, PasswordChange, Role, RoleConfig, Secret, Status, Token, TokenConfig, User,
-    UserConfig,
+    Check, DryRun, Init, LoggedIn, Login, LoginInfo, Me, MeV2, OwnTokenConfig, PasswordChange, Role,
+    RoleConfig, RoleDeleted, RoleV2, Rotation, Secret, Status, Token, TokenConfig, TokenV2, User, UserConfig,
 };
+use coracle_api::{Code, Deleted};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 
@@ -13,7 +13,7 @@ use crate::escape::escape;
 use crate::session::all_pages;
 use crate::{Coracle, Error};
 
-/// Calls about access. All but the first five are for administrators. See [`Error`] for what can go wrong.
+/// Calls about access. Those that concern other principals need `read access` to read, and `admin *` to change. See [`Error`] for what can go wrong.
 #[derive(Debug, Clone)]
 pub struct Auth {
     client: Coracle,
@@ -45,6 +45,59 @@ impl Auth {
     /// Who we are taken for, and what we may do.
     pub async fn me(&self) -> Result<Me, Error> {
         self.client.ask(Call::get("/v1/auth/me")).await
+    }
+
+    /// Like [`Self::me`], with the name and expiry time of the token.
+    pub async fn me_v2(&self) -> Result<MeV2, Error> {
+        self.client.ask(Call::get("/v1/auth/me")).await
+    }
+
+    /// Replace the secret of this client's token. The token keeps its name, roles and sessions. This client keeps sending
+    /// the old secret, so store the new one in its token file or use [`Coracle::with_token`].
+    pub async fn rotate_token(&self, rotation: &Rotation) -> Result<TokenV2, Error> {
+        let mut rotation = rotation.clone();
+        rotation.token = self.given_or_generated(rotation.token.as_ref());
+        let call = Call::new(Method::POST, "/v1/auth/rotate").json(&rotation)?.repeatable();
+        match (self.ask_for_secret(call.clone()).await, &rotation.token) {
+            // An attempt whose response was lost may have ended the old secret.
+            (Err(error), Some(new)) if error.code() == Some(Code::Unauthenticated) => {
+                Self::new(self.client.with_token(new)?).ask_for_secret(call).await.map_err(|_| error)
+            }
+            (result, _) => result,
+        }
+    }
+
+    /// Create the token `USER.NAME` for the calling user. The client must use that user's password or a login.
+    pub async fn new_own_token(&self, name: &str, config: &OwnTokenConfig) -> Result<TokenV2, Error> {
+        let mut config = config.clone();
+        config.token = self.given_or_generated(config.token.as_ref());
+        self.ask_for_secret(Call::new(Method::PUT, path("own-tokens", name)).json(&config)?.repeatable())
+            .await
+    }
+
+    /// The tokens that the calling user created for itself.
+    pub async fn own_tokens(&self) -> Result<Vec<TokenV2>, Error> {
+        self.whole_list("/v1/auth/own-tokens".to_owned()).await
+    }
+
+    /// Revoke a token that the calling user created for itself.
+    pub async fn revoke_own_token(&self, name: &str) -> Result<Deleted, Error> {
+        self.client.ask(Call::change(Method::DELETE, path("own-tokens", name))).await
+    }
+
+    /// Whether `role:NAME`, `user:NAME` or `token:NAME` has the permissions of a rule, such as `write locks/deploy`.
+    pub async fn check(&self, subject: &str, rule: &str) -> Result<Check, Error> {
+        self.client.ask(Call::get("/v1/auth/check").query("subject", subject).query("rule", rule)).await
+    }
+
+    /// The clients that the responding node would have rejected with authentication enabled. Each member has its own list.
+    pub async fn dry_run(&self) -> Result<DryRun, Error> {
+        self.client.ask(Call::get("/v1/auth/dry-run")).await
+    }
+
+    /// A user's logins that have not expired.
+    pub async fn logins(&self, user: &str) -> Result<Vec<LoginInfo>, Error> {
+        self.whole_list(path("users", user) + "/logins").await
     }
 
     pub async fn status(&self) -> Result<Status, Error> {
@@ -101,6 +154,26 @@ impl Auth {
         self.client.ask(Call::change(Method::DELETE, path("roles", name))).await
     }
 
+    /// Like [`Self::role`], with warnings about rules that are probably mistyped.
+    pub async fn role_v2(&self, name: &str) -> Result<RoleV2, Error> {
+        self.client.ask(Call::get(path("roles", name))).await
+    }
+
+    /// Like [`Self::roles`], with warnings about rules that are probably mistyped.
+    pub async fn roles_v2(&self) -> Result<Vec<RoleV2>, Error> {
+        all_pages(&self.client, &Call::get("/v1/auth/roles")).await
+    }
+
+    /// Like [`Self::set_role`], with warnings about rules that are probably mistyped.
+    pub async fn set_role_v2(&self, name: &str, role: &RoleConfig, expect: Expect) -> Result<RoleV2, Error> {
+        self.client.ask(put("roles", name, expect).json(role)?).await
+    }
+
+    /// Like [`Self::delete_role`], with the principals that had the role.
+    pub async fn delete_role_v2(&self, name: &str) -> Result<RoleDeleted, Error> {
+        self.client.ask(Call::change(Method::DELETE, path("roles", name))).await
+    }
+
     pub async fn users(&self) -> Result<Vec<User>, Error> {
         all_pages(&self.client, &Call::get("/v1/auth/users")).await
     }
@@ -129,6 +202,16 @@ impl Auth {
         self.client.ask(Call::get(path("tokens", name))).await
     }
 
+    /// Like [`Self::tokens`], with their last use on the responding node and the state of a rotation.
+    pub async fn tokens_v2(&self) -> Result<Vec<TokenV2>, Error> {
+        all_pages(&self.client, &Call::get("/v1/auth/tokens")).await
+    }
+
+    /// Like [`Self::token`], with its last use on the responding node and the state of a rotation.
+    pub async fn token_v2(&self, name: &str) -> Result<TokenV2, Error> {
+        self.client.ask(Call::get(path("tokens", name))).await
+    }
+
     /// Make a token; only this answer has its secret. Unless one is given it is drawn here, so that a retry makes no second.
     pub async fn new_token(&self, name: &str, token: &TokenConfig) -> Result<Token, Error> {
         self.put_token(name, token, false).await
@@ -144,10 +227,20 @@ impl Auth {
     }
 
     async fn put_token(&self, name: &str, config: &TokenConfig, replaces: bool) -> Result<Token, Error> {
-        let given = config.token.as_ref().map(|token| self.sent(token, "TOKEN"));
-        let token = given.or_else(|| (!self.client.transport.show_only).then(draw_token));
+        let token = self.given_or_generated(config.token.as_ref());
         let call = Call::new(Method::PUT, path("tokens", name)).flag("replace", replaces).repeatable();
         self.ask_for_secret(call.json(&TokenConfig { token, ..config.clone() })?).await
+    }
+
+    /// The secret of a new token. Generating it here makes the request safe to retry.
+    fn given_or_generated(&self, given: Option<&Secret>) -> Option<Secret> {
+        let given = given.map(|token| self.sent(token, "TOKEN"));
+        given.or_else(|| (!self.client.transport.show_only).then(draw_token))
+    }
+
+    /// A list that is never split into pages.
+    async fn whole_list<T: DeserializeOwned>(&self, path: String) -> Result<Vec<T>, Error> {
+        Ok(self.client.ask::<coracle_api::Page<T>>(Call::get(path)).await?.items)
     }
 
     /// A secret as it goes into a body. A call that is only shown has a variable of the shell in its place.

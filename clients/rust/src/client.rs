@@ -45,6 +45,7 @@ pub struct Builder {
     fail_fast: bool,
     on_waiting: Option<fn(&str)>,
     on_rejected: Option<fn(&str)>,
+    on_token_expiry: Option<fn(coracle_api::Instant)>,
     show_only: bool,
     stale: bool,
 }
@@ -77,6 +78,7 @@ impl Coracle {
             fail_fast: false,
             on_waiting: None,
             on_rejected: None,
+            on_token_expiry: None,
             show_only: false,
             stale: false,
         }
@@ -426,6 +428,14 @@ impl Builder {
         self
     }
 
+    /// Set a function that receives the token's expiry time when that is near: within a week and in the last third of the
+    /// token's lifetime, or during the overlap after a rotation. It is called for every such response, and never for a login.
+    #[must_use]
+    pub fn on_token_expiry(mut self, warn: fn(coracle_api::Instant)) -> Self {
+        self.on_token_expiry = Some(warn);
+        self
+    }
+
     /// Time for one attempt, after which the next node is tried; 6 s if not set. Waits come on top.
     #[must_use]
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
@@ -469,6 +479,7 @@ impl Builder {
             forgotten: AtomicU64::new(0),
             contact: Contact::new(self.fail_fast, self.on_waiting),
             rotation: Rotation::new(self.on_rejected),
+            on_token_expiry: self.on_token_expiry,
         };
         Ok(Coracle {
             transport: Arc::new(transport),

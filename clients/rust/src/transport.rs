@@ -54,6 +54,8 @@ pub(crate) struct Transport {
     pub(crate) contact: Contact,
     pub(crate) affinity: Arc<Affinity>,
     pub(crate) rotation: Rotation,
+    /// Called for each response that warns of the token's expiry.
+    pub(crate) on_token_expiry: Option<fn(coracle_api::Instant)>,
 }
 
 /// A successful answer.
@@ -206,7 +208,15 @@ impl Transport {
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, Failure> {
         let error = match request.send().await {
-            Ok(response) => return Ok(response),
+            Ok(response) => {
+                if let Some(warn) = self.on_token_expiry
+                    && let Some(value) = response.headers().get(coracle_api::auth::TOKEN_EXPIRES)
+                    && let Some(expires) = value.to_str().ok().and_then(|text| text.parse().ok())
+                {
+                    warn(expires);
+                }
+                return Ok(response);
+            }
             Err(error) => error,
         };
         let (url, was_reached) = (self.routes.endpoint(route), self.contact.is_made());

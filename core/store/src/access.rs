@@ -8,20 +8,22 @@ mod judge;
 mod policy;
 mod rights;
 mod rule;
+mod self_service;
 mod tally;
 
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 
 use crate::command::Principal;
-use crate::ids::{Family, Key, Timestamp};
+use crate::ids::{Family, Key, Millis, Timestamp};
 use crate::record::{Cause, Event};
 
 pub use change::{Change, LOGINS};
 pub use judge::{Judge, Use};
 pub use policy::{Bearer, Edition, NEVER, Policy};
 pub use rights::Rights;
-pub use rule::{Names, Need, Rule, Verb, Verbs};
+pub use rule::{Names, Need, Privilege, Rule, Verb, Verbs};
+pub use self_service::{OWN_TOKENS, own_token_name};
 
 /// What is kept of a token: its SHA-256.
 pub type Digest = ByteArray<32>;
@@ -93,7 +95,29 @@ pub struct Token {
     pub made: Timestamp,
     #[n(4)]
     pub expires: Option<Timestamp>,
+    /// The secret that the last rotation replaced, and when it stops being accepted. From level 7 on.
+    #[n(5)]
+    pub previous: Option<(Digest, Timestamp)>,
+    /// The user that created the token for itself; `None` if an administrator did. From level 7 on.
+    #[n(6)]
+    pub issuer: Option<Box<str>>,
 }
+
+impl Token {
+    /// A token that an administrator created at time zero, and that never expires.
+    #[must_use]
+    pub fn new(digest: Digest, user: Option<Box<str>>, roles: Vec<Box<str>>) -> Self {
+        Self { digest, user, roles, made: Timestamp(0), expires: None, previous: None, issuer: None }
+    }
+
+    /// When warnings about its expiry start: a week before, but only in the last third of its lifetime.
+    #[must_use]
+    pub fn warn_from(&self) -> Option<Timestamp> {
+        self.expires.map(|end| Timestamp(end.0 - (end.since(self.made).0 / 3).min(WEEK.0)))
+    }
+}
+
+pub const WEEK: Millis = Millis(7 * 86_400_000);
 
 /// What has proven a principal, other than a certificate. What is asked by it is refused once it has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]

@@ -185,7 +185,10 @@ impl Entry<'_> {
                 Ok(Outcome::None)
             }
             Action::Etcd(ask) if self.txn.state.level >= Level::FIVE => self.ask(ask),
-            Action::Access(changes) if self.txn.state.level >= Level::SIX => {
+            Action::Access(changes)
+                if self.txn.state.level >= Level::SIX
+                    && changes.iter().all(|change| self.txn.state.level >= change.level()) =>
+            {
                 self.txn.change_access(self.who, changes)?;
                 Ok(Outcome::None)
             }

@@ -154,8 +154,7 @@ impl Generator {
     fn token(&mut self) -> Change {
         let user: Option<Box<str>> = self.chance(30).then(|| self.pick(&USERS).into());
         let roles = if user.is_some() { Vec::new() } else { vec![self.pick(&ROLES).into()] };
-        let token =
-            Token { digest: [self.byte(4); 32].into(), user, roles, made: Timestamp(0), expires: None };
+        let token = Token::new([self.byte(4); 32].into(), user, roles);
         Change::Token("ci".into(), token, self.ttl(), Precondition::None)
     }
 

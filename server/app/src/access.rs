@@ -6,11 +6,15 @@
 
 pub mod admin;
 mod blind;
+pub mod dry_run;
+pub mod expiry;
 mod identify;
+mod last_use;
 mod meter;
 mod pass;
 mod password;
 pub mod rules;
+pub mod self_service;
 mod sight;
 mod vigil;
 
@@ -41,6 +45,8 @@ pub struct Gate {
     pub is_closing: AtomicBool,
     passwords: password::Passwords,
     meters: meter::Meters,
+    last_use: last_use::LastUse,
+    pub dry_run: dry_run::Findings,
 }
 
 /// One call, as the audit log tells of it.
@@ -123,6 +129,11 @@ pub fn denied(denial: &Denial) -> Fault {
             stranger("this cluster is closed: send a token, a password or a client certificate that it knows")
         }
         Denial::Lacks(need) => lacks(need),
+        Denial::Limit(limit, max) if &**limit == "own_tokens" => {
+            let detail =
+                format!("the user has created too many tokens; revoke one first limit={limit} max={max}");
+            Fault::new(Code::LimitReached, detail).with("limit", limit).with("max", max)
+        }
         Denial::Limit(limit, max) => reached(limit, *max),
         Denial::Missing(kind, name) => {
             let code = match kind {

@@ -7,6 +7,8 @@ use coracle_store::command::Condition;
 use coracle_store::{Action, ClaimId, Command, Idempotency, Principal};
 use tokio::time::Instant;
 
+use crate::access::dry_run::Trial;
+
 /// See the module.
 #[derive(Debug, Clone)]
 pub struct Caller {
@@ -15,6 +17,8 @@ pub struct Caller {
     pub basis: Option<Basis>,
     /// Its rights, if it may write something that it may not read.
     pub blind: Option<Arc<Rights>>,
+    /// The request's state in the dry run of authentication.
+    pub trial: Option<Arc<Trial>>,
     /// What must be held for the change to be made.
     pub guards: Vec<Condition>,
     /// The client's name for this call, by which a retry finds what the first one did.
@@ -38,6 +42,7 @@ impl Caller {
             principal,
             basis: None,
             blind: None,
+            trial: None,
             guards,
             idempotency: None,
             former_fingerprint: None,

@@ -86,7 +86,11 @@ impl App {
         mut backoff: Backoff,
     ) -> Result<Reply, Circumstance> {
         let (deadline, mut former, blind) = (caller.deadline, caller.former_fingerprint, caller.blind.take());
+        let trial = caller.trial.take();
         let mut command = caller.command(action);
+        if let Some(trial) = trial {
+            trial.check_command(self, &command);
+        }
         let mut is_former = former.is_some() && !self.knows_claims();
         loop {
             if is_former && let Some((key, former)) = command.idempotency.as_mut().zip(former.take()) {

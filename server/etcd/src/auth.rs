@@ -61,6 +61,7 @@ pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Answer<Au
     if !call.app.is_closed() {
         etcd::settle_if_led(&call.app, &call.caller(), &Selection::All).await.said()?;
         if !call.app.is_closed() {
+            call.app.try_etcd_login(&call.visitor, &request.name, &request.password).await;
             // Told this, clients that have a password go on without it.
             return Err(errors::etcd(FailedPrecondition, "authentication is not enabled"));
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use coracle_app::access::{Deed, Ending, Pass, Proof, Visitor, refusal_of};
 use coracle_app::{App, Fault};
 use coracle_store::Family;
-use coracle_store::access::{Names, Need, Verb};
+use coracle_store::access::{Names, Need, Privilege, Verb};
 
 /// What a method needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,8 +21,12 @@ pub enum Access {
     /// A name, and what the method demands. That is judged again before the answer leaves.
     Reads,
     Cluster(Verb),
-    /// An administrator, who only looks.
+    /// The permission to read the access configuration.
     Inspects,
+    /// The permission to save a backup. It is checked like [`Self::Rescues`].
+    SavesBackup,
+    /// The permission to add a node. It is checked like [`Self::Administers`].
+    Joins,
     /// An administrator, by all that was acknowledged anywhere.
     Administers,
     /// The same; but without a majority, when it is needed most, by what this node knows.
@@ -31,12 +35,31 @@ pub enum Access {
 
 impl Access {
     pub fn is_audited(self) -> bool {
-        matches!(self, Self::Administers | Self::Rescues | Self::Cluster(Verb::Configure))
+        matches!(
+            self,
+            Self::Administers
+                | Self::Rescues
+                | Self::SavesBackup
+                | Self::Joins
+                | Self::Cluster(Verb::Configure)
+        )
     }
 
     /// Whether its answer has what no entry of the log has judged.
     pub fn reads(self) -> bool {
-        matches!(self, Self::Reads | Self::Inspects | Self::Rescues | Self::Cluster(Verb::Read))
+        matches!(
+            self,
+            Self::Reads | Self::Inspects | Self::Rescues | Self::SavesBackup | Self::Cluster(Verb::Read)
+        )
+    }
+
+    fn administrative_need(self) -> Need {
+        match self {
+            Self::Inspects => Privilege::ReadAccess.need(),
+            Self::SavesBackup => Privilege::Backup.need(),
+            Self::Joins => Privilege::Join.need(),
+            _ => Need::everything(),
+        }
     }
 }
 
@@ -72,13 +95,19 @@ impl Guest {
             Some(pass) => self.pass = pass,
             None => Box::pin(self.identify(access, proof)).await?,
         }
+        if access != Access::Anybody {
+            let is_setup = || ["/etcdserverpb.Auth/", "/v3/auth/"].iter().any(|it| self.what.starts_with(it));
+            self.pass.start_trial(&self.app, self.what, is_setup);
+        }
         self.pass.count_request(&self.app, is_free)?;
         match access {
             Access::Unasked | Access::Anybody | Access::Writes | Access::Reads => Ok(()),
             Access::Cluster(verb) => self.demand(|| verb.on(Names::all(Family::CLUSTER))).await,
-            Access::Inspects | Access::Administers | Access::Rescues => {
-                Box::pin(self.administer(access)).await
-            }
+            Access::Inspects
+            | Access::SavesBackup
+            | Access::Joins
+            | Access::Administers
+            | Access::Rescues => Box::pin(self.administer(access)).await,
         }
     }
 
@@ -100,18 +129,18 @@ impl Guest {
         Ok(())
     }
 
-    /// Demand to be an administrator, for what is done beside the log.
+    /// Demand `admin *` or a part of it, for an operation that the log does not authorize.
     pub async fn administer(&self, access: Access) -> Result<(), Fault> {
-        self.demand(Need::everything).await?;
+        self.demand(|| access.administrative_need()).await?;
         match self.pass.confirm(&self.app).await {
-            Err(_) if access == Access::Rescues => self.pass.check(&self.app),
+            Err(_) if matches!(access, Access::Rescues | Access::SavesBackup) => self.pass.check(&self.app),
             confirmed => confirmed,
         }
     }
 
     /// Ask for a right. It is not even worked out for a stranger in an open cluster.
     pub async fn demand(&self, need: impl FnOnce() -> Need) -> Result<(), Fault> {
-        if self.pass.is_stranger() { Ok(()) } else { Box::pin(self.pass.demand(&self.app, need())).await }
+        if self.pass.skips_checks() { Ok(()) } else { Box::pin(self.pass.demand(&self.app, need())).await }
     }
 
     /// Whether it may be told how much the cluster holds and does.

@@ -84,7 +84,7 @@ async fn one(call: &Call, step: Step) -> Answer<ResponseOp> {
 
 /// Refuse here what the log would, and count that against the caller's rate. A no is never of the past.
 async fn allowed(call: &Call, transaction: &Transaction) -> Answer<()> {
-    if call.pass.is_stranger() || call.pass.check_etcd(&call.app, transaction).is_ok() {
+    if call.pass.skips_checks() || call.pass.check_etcd(&call.app, transaction).is_ok() {
         return Ok(());
     }
     call.pass.count_request(&call.app, || false).said()?;

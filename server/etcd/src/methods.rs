@@ -10,7 +10,9 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 
 use crate::auth::{roles, users};
 use crate::call::{Answer, Call};
-use crate::gate::Access::{self, Anybody, Cluster, Inspects, Reads, Rescues, Unasked, Writes};
+use crate::gate::Access::{
+    self, Anybody, Cluster, Inspects, Joins, Reads, Rescues, SavesBackup, Unasked, Writes,
+};
 use crate::{auth, cluster, kv, lease, line, maintenance, snapshot, watch};
 
 /// Messages in the dialect of their call. The first error is the last of them.
@@ -89,7 +91,7 @@ methods! {
     "/v3electionpb.Election/Observe" "/v3/election/observe" answers line::observe, Reads;
     "/v3electionpb.Election/Resign" "/v3/election/resign" once line::resign, Writes;
     "/etcdserverpb.Cluster/MemberList" "/v3/cluster/member/list" once cluster::list, Anybody;
-    "/etcdserverpb.Cluster/MemberAdd" "/v3/cluster/member/add" once cluster::add;
+    "/etcdserverpb.Cluster/MemberAdd" "/v3/cluster/member/add" once cluster::add, Joins;
     "/etcdserverpb.Cluster/MemberRemove" "/v3/cluster/member/remove" once cluster::remove;
     "/etcdserverpb.Cluster/MemberPromote" "/v3/cluster/member/promote" once cluster::promote;
     "/etcdserverpb.Cluster/MemberUpdate" "/v3/cluster/member/update" once cluster::update;
@@ -98,7 +100,7 @@ methods! {
     "/etcdserverpb.Maintenance/Defragment" "/v3/maintenance/defragment" once maintenance::defragment, Rescues;
     "/etcdserverpb.Maintenance/Hash" "/v3/maintenance/hash" once maintenance::hash, Cluster(Read);
     "/etcdserverpb.Maintenance/HashKV" "/v3/maintenance/hashkv" once maintenance::hash_kv, Cluster(Read);
-    "/etcdserverpb.Maintenance/Snapshot" "/v3/maintenance/snapshot" answers snapshot::snapshot, Rescues;
+    "/etcdserverpb.Maintenance/Snapshot" "/v3/maintenance/snapshot" answers snapshot::snapshot, SavesBackup;
     "/etcdserverpb.Maintenance/MoveLeader" "/v3/maintenance/transfer-leadership" once cluster::move_leader;
     "/etcdserverpb.Maintenance/Downgrade" "/v3/maintenance/downgrade" once maintenance::downgrade;
     "/grpc.health.v1.Health/Check" "" once maintenance::check, Unasked;

@@ -71,7 +71,8 @@ impl Route {
             (Self::Keys, _, true) | (Self::Stats, "self", true) => Access::Reads,
             (Self::Machines | Self::Members, _, true) | (Self::Auth, "enable", true) => Access::Anybody,
             (Self::Stats, _, true) => Access::Cluster(Verb::Read),
-            _ => Access::Inspects,
+            (_, _, true) => Access::Inspects,
+            (_, _, false) => Access::Administers,
         }
     }
 

@@ -161,7 +161,7 @@ settings! {
     cluster_token: String = "coracle" "TEXT" "With --initial-cluster: keeps clusters with equal addresses apart; the same on each founding member" => |former, text| Ok(former.token(text));
     join: Vec<String> = "" "URL,..." "With an empty data directory: become a member of the cluster that these nodes belong to, and vote as soon as this one has caught up" => rules::urls;
     learner: bool = "false" "" "With --join: never vote, only follow";
-    join_token_file: Option<PathBuf> = "" "FILE" "With --join to a closed cluster: the token of an administrator, read only for that [default: --admin-token-file, if it is there]";
+    join_token_file: Option<PathBuf> = "" "FILE" "File with the token for --join when authentication is enabled. The token needs the rule `write join` [default: --admin-token-file, if it is there]";
     join_ca: Option<PathBuf> = "" "FILE" "With --join https://: authority that signs the certificates of those nodes, PEM [default: those of the system and in this node's other files]";
     join_cert: Option<PathBuf> = "" "FILE" "With --join https://: client certificate to show, PEM [default: one of this node's own]";
     join_key: Option<PathBuf> = "" "FILE" "Its private key, PEM";
@@ -172,6 +172,8 @@ settings! {
     tls_client_cn: bool = "false" "" "The common name of a client certificate names a user, as its alternative names do";
     tls_client_crl: Option<PathBuf> = "" "FILE" "Client certificates that are revoked: lists of the authorities in --tls-client-ca, PEM";
     admin_token_file: Option<PathBuf> = "" "FILE" "A node that founds a new cluster closes it, with the token in this file for its administrator; if there is no such file, the founder whose name sorts first draws one. A cluster that exists stays as it is";
+    login_ttl: Span = "12h" "DURATION" "Lifetime of the token that a login at this node returns" => rules::positive;
+    min_password_length: usize = "1" "N" "Minimum number of characters in a password that is set at this node. Existing passwords stay valid" => rules::positive;
     audit_log: Option<PathBuf> = "" "FILE" "Where refusals and all that administers are written, as lines of JSON [default: into the log]";
     peer_secret_file: Option<PathBuf> = "" "FILE" "Secret by which the nodes prove to each other that they are members, as `coracle cert secret` makes it; while it is changed, one a line";
     default_peer_secret_file: Option<PathBuf> = "" "FILE" "For packages and images: counts as --peer-secret-file if it is there and the peers have no other proof. A node that founds a cluster alone draws it; several founders need it";

@@ -2,14 +2,15 @@
 //!
 //! No secret is part of a fingerprint: those are in the log, and quick to compute.
 
+pub mod inspect;
 pub mod kept;
 pub mod own;
 
 use coracle_api::auth::{self as api, Secret};
-use coracle_api::{Code, Problem, Span};
+use coracle_api::{Code, Problem};
 use coracle_app::access::{admin, denied, rules};
 use coracle_app::{Caller, Done, Fault};
-use coracle_store::access::{Change, Denial, Limits, Role, Token, User};
+use coracle_store::access::{Change, Denial, Kind, Limits, Role, Token, User};
 use coracle_store::command::Precondition;
 use coracle_store::{Revision, Selection};
 use http::StatusCode;
@@ -23,7 +24,6 @@ use crate::say::problem::{Answer, bad_body};
 use crate::say::respond;
 
 pub const ROLE: &str = r#"{"allow":["write locks/team-a.*"]}"#;
-const TOKEN_TTL: Span = Span::from_millis_saturating(90 * 86_400_000);
 
 /// Bring this node to where a read of access may look.
 async fn settle(call: &mut Call) -> Answer<()> {
@@ -81,6 +81,17 @@ pub async fn set_role(mut call: Call) -> Answer {
     written::<Role>(&call, &name, &admin::edit(&call.edge, caller, &name, edit).await?)
 }
 
+/// `DELETE /v1/auth/roles/{name}`
+pub async fn remove_role(mut call: Call) -> Answer {
+    let name = name(&call)?;
+    let caller = call.changes().await?;
+    let mut body = api::RoleDeleted::default();
+    body.removed_from = admin::holders_of(&call.edge, &name).into_iter().map(|it| it.0.to_string()).collect();
+    let done = admin::change(&call.edge, caller, vec![Change::Remove(Kind::Role, name)]).await?;
+    (body.deleted, body.revision) = (1, done.revision.0);
+    Ok(noted(respond::done(&done, StatusCode::OK, &body), &body))
+}
+
 /// `PUT /v1/auth/users/{name}`
 pub async fn set_user(mut call: Call) -> Answer {
     let (name, precondition) = (name(&call)?, precondition(&mut call)?);
@@ -129,7 +140,7 @@ pub async fn new_token(mut call: Call) -> Answer {
         return Err(bad_body("ttl: more than nothing, and not together with permanent"));
     }
     let (secret, user) = (secret(config.token)?, config.user.as_deref().map(admin::name).transpose()?);
-    let ttl = (!config.permanent).then(|| config.ttl.unwrap_or(TOKEN_TTL));
+    let ttl = (!config.permanent).then(|| config.ttl.unwrap_or(admin::TOKEN_TTL));
     let token = admin::token(admin::digest(&secret), user, names(&config.roles)?, ttl);
     let change = admin::Kept::change(
         token,
@@ -183,10 +194,9 @@ fn written<T: Said>(call: &Call, name: &str, done: &Done<bool>) -> Answer {
     Ok(noted(respond::done(done, status, &body), &body))
 }
 
-fn made(call: &Call, name: &str, secret: Secret, done: &Done<()>) -> Answer {
+fn made<T>(call: &Call, name: &str, secret: Secret, done: &Done<T>) -> Answer {
     let body = kept::said::<Token>(call, name).map_err(Fault::after_entry)?;
-    Ok(noted(
-        respond::done(done, StatusCode::CREATED, &api::Token { token: Some(secret), ..body.clone() }),
-        &body,
-    ))
+    let mut with_secret = body.clone();
+    with_secret.token = Some(secret);
+    Ok(noted(respond::done(done, StatusCode::CREATED, &with_secret), &body))
 }

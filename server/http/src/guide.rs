@@ -31,6 +31,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
             "INSTALLING",
             "OPERATING",
             "SECURITY",
+            "TOKENS",
             "TLS",
             "PEERS",
             "SIZING",

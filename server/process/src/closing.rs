@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_api::Code;
-use coracle_app::access::{Deed, Ending, Visitor, admin};
+use coracle_app::access::{Deed, Ending, Visitor, admin, expiry};
 use coracle_app::{App, openings};
 use coracle_host::reminder::Reminder;
 use coracle_raft::node::Node;
@@ -34,6 +34,7 @@ pub fn start(app: &App, node: &Node, tasks: &mut JoinSet<()>) {
     app.gate.is_closing.store(is_founding, Ordering::Relaxed);
     openings::open(app).filter(|door| !door.rests_on_the_log).for_each(|door| say(&door));
     tasks.spawn(follow(app.clone(), node.clone()));
+    tasks.spawn(expiry::warn_periodically(app.clone()));
     tasks.spawn(say_what_is_open(app.clone(), node.clone()));
 }
 

@@ -13,6 +13,7 @@ async fn init_closes_once_and_can_be_repeated() {
             ("fails c auth close", "4\n…last_admin…"),
             ("quiet c role set r; quiet c token new early --role r; quiet c user add eve --no-password", ""),
             ("CORACLE_TOKEN_FILE=admin.token c init 2>&1 -o raw", "…user:eve, token:early\n/…/admin.token\n"),
+            ("c init 2>&1 | grep -c 'could have created' || true", "0\n"),
             ("stat -c %a admin.token; cp admin.token first; quiet c init; cmp admin.token first", "600\n"),
             ("fails c init second; [ ! -e second ]", "4\n…closed already…"),
             ("fails c kv get a", "6\n…unauthenticated…CORACLE_TOKEN…"),
@@ -96,6 +97,78 @@ async fn roles_users_and_tokens() {
                 "admin\n",
             ),
             ("fails admin token revoke admin", "4\n…last_admin…"),
+        ],
+    );
+}
+
+#[tokio::test]
+async fn the_dry_run_lists_who_would_be_rejected() {
+    prints(
+        &Scene::new().await,
+        &[
+            ("fails c init --dry-run", "4\n…no role exists…"),
+            (
+                "quiet c role set r --allow 'write kv/a'; c token new ci --role r >ci; c init --dry-run -o raw",
+                "0\n",
+            ),
+            (
+                "quiet c --token-file ci kv put b 1; c init --dry-run -o table || echo $?",
+                "…token:ci from 127.0.0.1…write kv/b…\n4\n",
+            ),
+            ("c auth status -o table; [ ! -e admin.token ]", "…open\nwould reject…token:ci…"),
+            ("c auth check token:ci 'write kv/b' -o raw || echo $?", "false\n4\n"),
+            (
+                "quiet c role set r --add 'write kv/b'; c init --dry-run -o raw; c auth check role:r 'write kv/b' -o raw",
+                "0\ntrue\n",
+            ),
+        ],
+    );
+}
+
+#[tokio::test]
+async fn tokens_are_rotated_without_an_administrator_and_mistakes_cause_warnings() {
+    prints(
+        &closed().await,
+        &[
+            (
+                "admin role set a --allow 'read kv/a/' --allow 'admin */a.*' 2>&1 >out",
+                "…warning…`read kv/a/*`\n",
+            ),
+            (
+                "admin token new ci --role a >ci; chmod 640 ci; cp ci old; fails c --token-file ci kv ls",
+                "6\n…needs a prefix…prefixes: a.\n",
+            ),
+            ("admin token ls -o table | grep '^ci' | grep -vc 'not seen'", "1\n"),
+            (
+                "c --token-file ci token rotate 2>&1 >out; stat -c %a ci; [ ! -e ci.new ]",
+                "…stays valid until…write own-token`\n640\n",
+            ),
+            (
+                "c --token-file ci whoami -o table 2>&1 | xargs",
+                "principal token:ci cluster closed token ci expires 2…",
+            ),
+            (
+                "c --token-file old whoami -o raw 2>&1",
+                "coracle: warning: the access token expires at…\ntoken:ci\n",
+            ),
+            (
+                "quiet c --token-file ci token rotate --overlap 0s --save new; fails c --token-file ci whoami",
+                "6\n…",
+            ),
+            (
+                "echo p >pw; admin user add ann --role a --new-password-file pw 2>&1 >out",
+                "…fewer than 8 characters…",
+            ),
+            (
+                "c token new laptop --own --user ann --password-file pw >own; c --token-file own token ls --own -o raw",
+                "ann.laptop\n",
+            ),
+            (
+                "quiet c token revoke laptop --own --user ann --password-file pw; fails c --token-file own whoami",
+                "6\n…",
+            ),
+            ("admin user logins ann -o table | head -1 | xargs", "MADE EXPIRES\n"),
+            ("admin role rm a 2>&1 >out", "…warning…user:ann, token:ci\n"),
         ],
     );
 }

@@ -168,11 +168,19 @@ async fn a_newcomer_needs_the_token() {
     let mut newcomer = Node::new("n2", cluster.folder()).with(&["--join", &cluster.nodes[0].url()]);
     let said = newcomer.refuses_to_start().await;
     assert!(said.contains("--join-token-file"), "{said}");
-    newcomer.add(&[format!("--join-token-file={}", token.display())]);
+    let admin = format!("Bearer {}", fs::read_to_string(&token).unwrap().trim());
+    let put = |path: &str, body: &'static str| {
+        cluster.nodes[0].http().put(path, body).header("authorization", &admin)
+    };
+    put("/v1/auth/roles/join", r#"{"allow":["write join"]}"#).expect(201).await;
+    let join = cluster.folder().join("join.token");
+    fs::write(&join, put("/v1/auth/tokens/join", r#"{"roles":["join"]}"#).expect(201).await.member("token"))
+        .unwrap();
+    newcomer.add(&[format!("--join-token-file={}", join.display())]);
     newcomer.restart().await;
     is_closed_by(&newcomer, &token).await;
     newcomer.terminate().await;
-    fs::remove_file(token).unwrap();
+    fs::remove_file(join).unwrap();
     newcomer.restart().await;
 }
 

@@ -1,5 +1,6 @@
 //! Who may do what at the doors of etcd. `tests/etcd/go` compares the service Auth with that of etcd.
 
+mod delegation;
 mod limits;
 mod matrix;
 mod parts;

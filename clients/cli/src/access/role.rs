@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use coracle_client::api::auth::{Limits, Role as Shown, RoleConfig};
+use coracle_client::api::auth::{Limits, RoleConfig, RoleV2 as Shown};
 use coracle_client::api::{ByteSize, Code};
 use coracle_client::curl::escape;
 use coracle_client::{Auth, Expect};
 use serde_json::json;
 
-use super::deleted;
+use super::names;
 use crate::bytes_arg::readable;
 use crate::connection::Connection;
 use crate::exit::{Failure, NOT_FOUND};
@@ -20,8 +20,10 @@ const EXAMPLES: &str = "Examples:
   coracle role set team-a --add 'read services/*' --rate 500 --bytes 64MiB
   coracle role set team-a --rate none
 
-A rule is verbs (read, write, break, purge, configure, admin) and names; `admin */team-a.*` is a namespace, `admin *` an
-administrator. What is not named stays as it is.";
+A rule has verbs (read, write, break, purge, configure, admin) and a name pattern. `admin */team-a.*` covers the locks, queues,
+keys and other objects whose names start with `team-a.`, but not the keys under `team-a/`: add `admin kv/team-a/*` for those.
+`admin *` is an administrator. `read backup`, `write join`, `read access` and `write own-token` each allow one administrative task.
+Rules and limits that you do not specify are kept.";
 
 #[derive(Debug, Subcommand)]
 pub enum Role {
@@ -89,12 +91,28 @@ pub async fn run(connection: &Connection, role: Role) -> Result<(), Failure> {
     match role {
         Role::Set(set) if connection.curl && !set.reset => set.curl(connection),
         Role::Set(set) => show(connection, &set.send(&auth).await?),
-        Role::Show { name } => show(connection, &auth.role(&name).await?),
-        Role::Ls => connection.output().list(&auth.roles().await?, &["ROLE", "LIMITS", "ALLOWS"], |role| {
-            let limits: Vec<_> = limits(&role.limits).map(|(name, most)| format!("{name}={most}")).collect();
-            vec![readable(role.name.as_bytes()), limits.join(" "), readable(role.allow.join("; ").as_bytes())]
-        }),
-        Role::Rm { name } => deleted(connection, &auth.delete_role(&name).await?),
+        Role::Show { name } => show(connection, &auth.role_v2(&name).await?),
+        Role::Ls => {
+            connection.output().list(&auth.roles_v2().await?, &["ROLE", "LIMITS", "ALLOWS"], |role| {
+                let limits: Vec<_> =
+                    limits(&role.limits).map(|(name, most)| format!("{name}={most}")).collect();
+                vec![
+                    readable(role.name.as_bytes()),
+                    limits.join(" "),
+                    readable(role.allow.join("; ").as_bytes()),
+                ]
+            })
+        }
+        Role::Rm { name } => {
+            let deleted = auth.delete_role_v2(&name).await?;
+            if !deleted.removed_from.is_empty() {
+                say!(
+                    "coracle: warning: these lose the role's rules and limits, but can still authenticate and open sessions until you revoke or remove them: {}",
+                    names(&deleted.removed_from)
+                );
+            }
+            connection.output().item(&deleted, &[("deleted", deleted.deleted.to_string())])
+        }
     }
 }
 
@@ -102,15 +120,15 @@ impl Set {
     /// Made of what the role is, again if somebody changes it meanwhile.
     async fn send(&self, auth: &Auth) -> Result<Shown, Failure> {
         if self.reset {
-            return Ok(auth.set_role(&self.name, &self.on(Shown::default())?, Expect::Anything).await?);
+            return Ok(auth.set_role_v2(&self.name, &self.on(Shown::default())?, Expect::Anything).await?);
         }
         loop {
-            let (expect, before) = match auth.role(&self.name).await {
+            let (expect, before) = match auth.role_v2(&self.name).await {
                 Ok(role) => (Expect::Revision(role.revision), role),
                 Err(error) if error.code() == Some(Code::RoleNotFound) => (Expect::Absent, Shown::default()),
                 Err(error) => return Err(error.into()),
             };
-            match auth.set_role(&self.name, &self.on(before)?, expect).await {
+            match auth.set_role_v2(&self.name, &self.on(before)?, expect).await {
                 Err(error)
                     if matches!(
                         error.code(),
@@ -176,6 +194,9 @@ fn limits(limits: &Limits) -> impl Iterator<Item = (&'static str, String)> {
 }
 
 fn show(connection: &Connection, role: &Shown) -> Result<(), Failure> {
+    for warning in &role.warnings {
+        say!("coracle: warning: {}", readable(warning.as_bytes()));
+    }
     let mut fields = vec![("role", readable(role.name.as_bytes()))];
     fields.extend(role.allow.iter().map(|rule| ("allow", readable(rule.as_bytes()))));
     fields.extend(limits(&role.limits).chain(role.bytes.map(|used| ("bytes used", used.to_string()))));

@@ -1,19 +1,23 @@
 //! `token`: what programs say who they are with, and a new one for an administrator who has lost its own.
 
+use std::collections::BTreeMap;
+use std::fs::set_permissions;
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use coracle_client::api::Span;
-use coracle_client::api::auth::{Token as Shown, TokenConfig, is_misplaced};
-use coracle_client::draw_token;
+use coracle_client::api::auth::{OwnTokenConfig, Rotation, TokenConfig, TokenV2 as Shown, is_misplaced};
+use coracle_client::{Auth, Error, draw_token};
 
 use super::token_file::TokenFile;
-use super::{bare, deleted, names};
+use super::{advice, bare, deleted, members, names};
 use crate::bytes_arg::readable;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::input::STANDARD;
+use crate::proof::Proof;
 
 /// A node that runs looks for a request each second.
 const RESCUE: Duration = Duration::from_secs(5);
@@ -22,17 +26,40 @@ const RESCUE: Duration = Duration::from_secs(5);
 pub enum Token {
     /// Make a token, and print it: the only time that it is shown
     #[command(after_help = "Examples:\n  coracle token new ci --role readers --ttl 30d\n  \
-                            coracle token new web-2027 --for web --save web.token")]
+                            coracle token new web-2027 --for web --save web.token\n  \
+                            coracle token new laptop --own --user ann")]
     New(New),
+    /// Replace the secret of the token that this command uses; its name, roles and sessions stay
+    #[command(after_help = "Examples:\n  coracle token rotate --token-file ci.token\n  \
+                            coracle token rotate --overlap 0s --save new.token\n\n\
+                            A token file is updated in place, unless you give --save. A token from CORACLE_TOKEN is printed.\n\
+                            The token's lifetime restarts only if one of its roles has the rule `write own-token`.")]
+    Rotate {
+        /// How long the old secret stays valid, so that other clients can switch [default: 1h]
+        #[arg(long, value_name = "DURATION")]
+        overlap: Option<Span>,
+        /// New file for the secret, created with mode 0600
+        #[arg(long, value_name = "FILE")]
+        save: Option<PathBuf>,
+    },
     /// A token, without its secret
     #[command(after_help = "Example:\n  coracle token show ci")]
     Show { name: String },
     /// List tokens
     #[command(visible_alias = "list", after_help = "Example:\n  coracle token ls")]
-    Ls,
+    Ls {
+        /// List only the tokens that you created with `token new --own`
+        #[arg(long)]
+        own: bool,
+    },
     /// End a token, and the waits and streams that have come by it
     #[command(visible_alias = "rm", alias = "delete", after_help = "Example:\n  coracle token revoke ci")]
-    Revoke { name: String },
+    Revoke {
+        name: String,
+        /// Revoke a token that you created with `token new --own`; needs no administrator
+        #[arg(long)]
+        own: bool,
+    },
     /// Print a token that no cluster knows yet, for `serve --admin-token-file`
     #[command(after_help = "Example:\n  (umask 077; coracle token draw > admin.token)")]
     Draw,
@@ -53,11 +80,14 @@ pub enum Token {
 pub struct New {
     name: String,
     /// A role of its own; repeat it for more
-    #[arg(long = "role", value_name = "ROLE", required_unless_present = "of")]
+    #[arg(long = "role", value_name = "ROLE", required_unless_present_any = ["of", "own"])]
     roles: Vec<String>,
     /// The user whose roles, limits and sessions it has
     #[arg(long = "for", value_name = "USER", conflicts_with = "roles")]
     of: Option<String>,
+    /// Create the token USER.NAME for yourself; needs your password or a login, but no administrator
+    #[arg(long, conflicts_with_all = ["roles", "of", "permanent", "replace"])]
+    own: bool,
     /// How long it is good [default: 90d]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Span>,
@@ -74,21 +104,27 @@ pub struct New {
 
 pub async fn run(connection: &Connection, token: Token) -> Result<(), Failure> {
     match token {
-        Token::Show { name } | Token::Revoke { name } if is_misplaced(&name) => Err(Failure::Usage(
+        Token::Show { name } | Token::Revoke { name, .. } if is_misplaced(&name) => Err(Failure::Usage(
             "this is a token, not its name: `coracle whoami` with that token and `coracle token ls` tell the name".to_owned(),
         )),
         Token::New(new) => make(connection, new).await,
         Token::Show { name } => {
-            let token = connection.client()?.auth().token(&name).await?;
-            connection.output().item(&token, &fields(&token))
+            let token = with_last_use(connection, async |auth| Ok(vec![auth.token_v2(&name).await?])).await?.remove(0);
+            let overlap = token.previous_expires.map(|end| ("old secret expires", end.to_string()));
+            let fields: Vec<_> = fields(&token).into_iter().chain([last_use(&token)]).chain(overlap).collect();
+            connection.output().item(&token, &fields)
         }
-        Token::Ls => {
-            let (tokens, header) =
-                (connection.client()?.auth().tokens().await?, ["TOKEN", "MADE", "EXPIRES", "USER", "ROLES"]);
-            connection.output().list(&tokens, &header, |token| fields(token).map(|(_, value)| value).into())
+        Token::Rotate { overlap, save } => rotate(connection, overlap, save).await,
+        Token::Ls { own } => {
+            let list = async |auth: Auth| if own { auth.own_tokens().await } else { auth.tokens_v2().await };
+            let header = ["TOKEN", "MADE", "EXPIRES", "USER", "ROLES", "LAST USED"];
+            let row = |it: &Shown| fields(it).into_iter().chain([last_use(it)]).map(|(_, value)| value).collect();
+            connection.output().list(&with_last_use(connection, list).await?, &header, row)
         }
-        Token::Revoke { name } => {
-            deleted(connection, &connection.client()?.auth().revoke_token(&name).await?)
+        Token::Revoke { name, own } => {
+            let auth = connection.client()?.auth();
+            let done = if own { auth.revoke_own_token(&name).await } else { auth.revoke_token(&name).await };
+            deleted(connection, &done?)
         }
         Token::Draw => crate::output::value(format!("{}\n", draw_token().0).as_bytes()),
         Token::Rescue { file, data } => {
@@ -100,19 +136,112 @@ pub async fn run(connection: &Connection, token: Token) -> Result<(), Failure> {
 }
 
 async fn make(connection: &Connection, new: New) -> Result<(), Failure> {
-    let New { name, roles, of, ttl, permanent, replace, save } = new;
+    let New { name, roles, of, own, ttl, permanent, replace, save } = new;
     let auth = connection.client()?.auth();
     let file = save.as_deref().filter(|_| !connection.curl).map(TokenFile::drawn).transpose()?;
-    let config =
-        TokenConfig { roles, user: of, ttl, permanent, token: file.as_ref().map(|it| it.token.clone()) };
-    let made =
-        if replace { auth.replace_token(&name, &config).await } else { auth.new_token(&name, &config).await };
+    let token = file.as_ref().map(|it| it.token.clone());
+    let made = if own {
+        let mut config = OwnTokenConfig::default();
+        (config.ttl, config.token) = (ttl, token);
+        auth.new_own_token(&name, &config).await
+    } else {
+        let config = TokenConfig { roles, user: of, ttl, permanent, token };
+        if replace { auth.replace_token(&name, &config).await } else { auth.new_token(&name, &config).await }
+            .map(Into::into)
+    };
     let made = made.inspect_err(|error| file.iter().for_each(|file| file.discard_after(error)))?;
-    if file.is_some() {
-        return connection.output().item(&Shown { token: None, ..made.clone() }, &fields(&made));
+    print_new(connection, made, file.is_some())
+}
+
+fn print_new(connection: &Connection, mut token: Shown, is_saved: bool) -> Result<(), Failure> {
+    if is_saved {
+        token.token = None;
+        return connection.output().item(&token, &fields(&token));
     }
-    let secret = ("secret", made.token.clone().unwrap_or_default().0);
-    bare(connection).item(&made, &[&[secret], &fields(&made)[..]].concat())
+    let secret = ("secret", token.token.clone().unwrap_or_default().0);
+    bare(connection).item(&token, &[&[secret], &fields(&token)[..]].concat())
+}
+
+/// The new secret is on disk before the cluster sees it: in `FILE.new`, which then replaces the token file.
+async fn rotate(
+    connection: &Connection,
+    overlap: Option<Span>,
+    save: Option<PathBuf>,
+) -> Result<(), Failure> {
+    advice::silence_expiry_warning();
+    let (auth, mut rotation) = (connection.client()?.auth(), Rotation::default());
+    rotation.overlap = overlap;
+    if connection.curl {
+        return Ok(auth.rotate_token(&rotation).await.map(drop)?);
+    }
+    let in_place = match (&connection.proof, &save) {
+        (Proof::TokenFile(path), None) => Some(path.canonicalize()?),
+        _ => None,
+    };
+    let draft = in_place.as_ref().map(|path| path.with_added_extension("new"));
+    let file = match (&draft, &save) {
+        (Some(draft), _) => Some(TokenFile::found_or_drawn(draft)?),
+        (None, save) => save.as_deref().map(TokenFile::drawn).transpose()?,
+    };
+    if let Some((path, draft)) = in_place.as_ref().zip(draft.as_ref()) {
+        // The applications that read the file may run as another user.
+        let old = path.metadata()?;
+        let kept = chown(draft, Some(old.uid()), Some(old.gid()))
+            .and_then(|()| set_permissions(draft, old.permissions()));
+        if let Err(error) = kept {
+            file.iter().for_each(TokenFile::discard);
+            let path = path.display();
+            return Err(Failure::Other(format!(
+                "cannot keep the owner and mode of {path}: {error}; use --save FILE"
+            )));
+        }
+    }
+    rotation.token = file.as_ref().map(|it| it.token.clone());
+    let rotated = auth.rotate_token(&rotation).await;
+    let rotated = rotated.inspect_err(|error| file.iter().for_each(|file| file.discard_after(error)))?;
+    if let Some((path, draft)) = in_place.as_ref().zip(draft.as_ref()) {
+        std::fs::rename(draft, path).map_err(|error| {
+            let (path, draft) = (path.display(), draft.display());
+            Failure::Other(format!(
+                "the token was rotated, but {path} cannot be replaced: {error}; the new secret is in {draft}"
+            ))
+        })?;
+    }
+    if let Some(end) = rotated.previous_expires {
+        say!("coracle: the old secret stays valid until {end}");
+    }
+    if let (Some(end), Some(secret)) = (rotated.expires, &rotated.token)
+        && let Ok(me) = connection.client()?.with_token(secret)?.auth().me().await
+        && !me.allow.iter().any(|rule| matches!(&**rule, "write own-token" | "admin *"))
+    {
+        say!(
+            "coracle: warning: the token still expires at {end}. Rotation restarts its lifetime only with the rule `write own-token`"
+        );
+    }
+    print_new(connection, rotated, file.is_some())
+}
+
+/// Tokens with their latest use on any member.
+async fn with_last_use(
+    connection: &Connection,
+    list: impl AsyncFn(Auth) -> Result<Vec<Shown>, Error>,
+) -> Result<Vec<Shown>, Failure> {
+    let mut tokens = list(connection.client()?.auth()).await?;
+    let (lists, unreachable) = members::query(connection, list).await?;
+    for why in unreachable {
+        say!("coracle: warning: the last use does not include {why}");
+    }
+    let mut by_name: BTreeMap<_, _> = tokens.iter_mut().map(|it| (&it.name, &mut it.last_used)).collect();
+    for seen in lists.iter().flatten() {
+        if let Some(last) = by_name.get_mut(&seen.name) {
+            **last = seen.last_used.max(**last);
+        }
+    }
+    Ok(tokens)
+}
+
+fn last_use(token: &Shown) -> (&'static str, String) {
+    ("last used", token.last_used.map_or("not seen".to_owned(), |time| time.to_string()))
 }
 
 async fn rescue(data: &Path, file: &Path, patience: Duration) -> Result<(), Failure> {

@@ -50,6 +50,11 @@ impl<'a> TokenFile<'a> {
         Ok(Self { token, path, is_drawn: false })
     }
 
+    /// Whether the token was in the file before this command.
+    pub fn is_reused(&self) -> bool {
+        !self.is_drawn
+    }
+
     /// Leave no file behind whose token is surely good for nothing.
     pub fn discard_after(&self, error: &Error) {
         if error.effect() == Effect::None {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use coracle_client::Expect;
-use coracle_client::api::auth::{Secret, User as Shown, UserConfig};
+use coracle_client::api::auth::{LoginInfo, Secret, User as Shown, UserConfig, WEAK_PASSWORD};
 
 use super::{deleted, names, own_password};
 use crate::bytes_arg::readable;
@@ -37,7 +37,7 @@ pub enum User {
         #[arg(long, conflicts_with = "roles")]
         no_roles: bool,
     },
-    /// Change a password, which ends the user's logins
+    /// Change a password, which ends the user's logins and the tokens that it created for itself
     #[command(after_help = "Examples:\n  coracle user password --user ann       one's own\n  \
                             coracle user password bob              another's, as an administrator")]
     Password {
@@ -49,6 +49,9 @@ pub enum User {
     /// A user with its roles
     #[command(after_help = "Example:\n  coracle user show ann")]
     Show { name: String },
+    /// List a user's logins
+    #[command(after_help = "Example:\n  coracle user logins ann")]
+    Logins { name: String },
     /// List users
     #[command(visible_alias = "list", after_help = "Example:\n  coracle user ls")]
     Ls,
@@ -72,7 +75,11 @@ impl NewPassword {
         match (self.no_password, connection.curl) {
             (true, _) => Ok(Secret::default()),
             (false, true) => Ok(Secret("shown".to_owned())),
-            (false, false) => password::new(user, self.new_password_file.as_deref()),
+            (false, false) => password::new(user, self.new_password_file.as_deref()).inspect(|password| {
+                if password.0.chars().count() < WEAK_PASSWORD {
+                    say!("coracle: warning: the password has fewer than {WEAK_PASSWORD} characters and is easy to guess");
+                }
+            }),
         }
     }
 }
@@ -100,6 +107,10 @@ pub async fn run(connection: &Connection, user: User) -> Result<(), Failure> {
             }
         }
         User::Show { name } => auth.user(&name).await?,
+        User::Logins { name } => {
+            let row = |it: &LoginInfo| vec![it.made.to_string(), it.expires.to_string()];
+            return connection.output().list(&auth.logins(&name).await?, &["MADE", "EXPIRES"], row);
+        }
         User::Ls => {
             let row = |user: &Shown| fields(user).map(|(_, value)| value).into();
             return connection.output().list(&auth.users().await?, &["USER", "PASSWORD", "ROLES"], row);

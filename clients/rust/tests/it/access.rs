@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use coracle_client::api::Code;
-use coracle_client::api::auth::{RoleConfig, Secret, TokenConfig, UserConfig};
+use coracle_client::api::auth::{OwnTokenConfig, RoleConfig, Rotation, Secret, TokenConfig, UserConfig};
 use coracle_client::{Builder, Coracle, Expect, LossReason, SessionState};
 
 use crate::document::DOCUMENT;
@@ -99,6 +99,24 @@ async fn a_token_whose_answer_is_lost_is_made_once_and_never_quoted() {
 }
 
 #[tokio::test]
+async fn a_rotation_whose_response_is_lost_is_confirmed_with_the_new_secret() {
+    let mut is_first = true;
+    let server = Fake::start(move |request| match request.header("authorization") {
+        _ if std::mem::take(&mut is_first) => Reply::Cut,
+        Some("Bearer old") => Reply::problem(Code::Unauthenticated),
+        _ => Reply::json(200, r#"{"name":"ci","roles":[],"made":"2026-01-01T00:00:00Z","revision":1}"#),
+    })
+    .await;
+    builder(&server).bearer("old").build().unwrap().auth().rotate_token(&Rotation::default()).await.unwrap();
+    let [first, _, last] = &server.seen()[..] else { panic!("{:?}", server.lines()) };
+    let new = serde_json::from_slice::<Rotation>(&first.body).unwrap().token.unwrap();
+    assert_eq!(
+        (&last.body, last.header("authorization")),
+        (&first.body, Some(&*format!("Bearer {}", new.0)))
+    );
+}
+
+#[tokio::test]
 async fn a_refused_session_counts_to_its_end_and_is_not_renewed_again() {
     let session =
         format!(r#"{{"id":"{ID}","ttl":"3s","valid_for":"3s","state":"active","holds":[],"revision":1}}"#);
@@ -143,6 +161,10 @@ async fn each_operation_of_the_document_has_its_method() {
     let _ = auth.set_role("a", &RoleConfig::default(), Expect::Absent).await;
     let _ = auth.set_user("a", &UserConfig::default(), Expect::Present).await;
     let _ = auth.replace_token("a", &TokenConfig::default()).await;
+    let _ = (auth.own_tokens().await, auth.revoke_own_token("a").await, auth.logins("a").await);
+    let _ = auth.new_own_token("a", &OwnTokenConfig::default()).await;
+    let _ = auth.rotate_token(&Rotation::default()).await;
+    let _ = (auth.check("role:a", "read *").await, auth.dry_run().await);
     let mut asked: Vec<_> =
         server.lines().iter().map(|it| it.split('?').next().unwrap().to_owned()).collect();
     asked.sort();

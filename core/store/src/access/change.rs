@@ -4,9 +4,10 @@
 
 use minicbor::{Decode, Encode};
 
-use super::{Denial, Digest, Kind, Password, Role, Token, User, decoded};
+use super::{Denial, Digest, Kind, Password, Role, Token, User, decoded, self_service};
 use crate::command::{Precondition, Principal};
-use crate::ids::{Key, Millis};
+use crate::ids::{Family, Key, Millis};
+use crate::level::Level;
 use crate::operations::check_precondition;
 use crate::record::{Cause, ContentType};
 use crate::txn::Txn;
@@ -21,7 +22,7 @@ pub enum Change {
     Close(#[n(0)] bool),
     #[n(1)]
     Role(#[n(0)] Box<str>, #[n(1)] Role, #[n(2)] Precondition),
-    /// Another password ends its logins.
+    /// Another password ends its logins and the tokens that it created for itself.
     #[n(2)]
     User(#[n(0)] Box<str>, #[n(1)] User, #[n(2)] Precondition),
     /// Good for so long from now on. One that is to be new and is there just so stays, so that this can be repeated.
@@ -41,12 +42,40 @@ pub enum Change {
     /// Nothing, if nobody has a name here yet.
     #[n(8)]
     First,
+    /// Replace the secret of the caller's token: the current secret, the new one, and how long the current one stays valid.
+    #[n(9)]
+    Rotate(#[n(0)] Digest, #[n(1)] Digest, #[n(2)] Millis),
+    /// Create a token for the calling user: its label, secret and lifetime.
+    #[n(10)]
+    IssueOwn(#[n(0)] Box<str>, #[n(1)] Digest, #[n(2)] Millis),
+    /// Revoke the token with this label that the calling user created for itself.
+    #[n(11)]
+    RevokeOwn(#[n(0)] Box<str>),
 }
 
 impl Change {
     /// Whether it concerns only the user who asks.
     pub(super) fn is_own(&self) -> bool {
-        matches!(self, Self::Login(..) | Self::Logout(_) | Self::Password(..))
+        matches!(
+            self,
+            Self::Login(..)
+                | Self::Logout(_)
+                | Self::Password(..)
+                | Self::Rotate(..)
+                | Self::IssueOwn(..)
+                | Self::RevokeOwn(_)
+        )
+    }
+
+    /// The feature level that this change needs.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        let is_privilege = |rule: &super::Rule| rule.names.first().family() == Family::ACCESS;
+        match self {
+            Self::Rotate(..) | Self::IssueOwn(..) | Self::RevokeOwn(_) => Level::SEVEN,
+            Self::Role(_, role, _) if role.rules.iter().any(is_privilege) => Level::SEVEN,
+            _ => Level::SIX,
+        }
     }
 }
 
@@ -107,6 +136,9 @@ fn apply(txn: &mut Txn<'_>, who: &Principal, change: Change) -> Result<(), Denia
             keep(txn, key, &Token { made, expires: ttl.map(|ttl| made.after(ttl)), ..token });
         }
         Change::Remove(kind, name) => remove(txn, kind, &name)?,
+        Change::Rotate(current, new, overlap) => self_service::rotate(txn, who, current, new, overlap)?,
+        Change::IssueOwn(label, digest, ttl) => self_service::issue(txn, who, &label, digest, ttl)?,
+        Change::RevokeOwn(label) => self_service::revoke(txn, who, &label)?,
         Change::Login(password, digest, ttl) => login(txn, proven(txn, who, password)?, digest, ttl),
         Change::Logout(digest) => {
             let bearer = txn.state.policy.bearer(&digest).filter(|it| it.principal == *who);
@@ -132,6 +164,7 @@ fn proven<'w>(txn: &Txn<'_>, who: &'w Principal, password: Password) -> Result<&
 fn keep_user(txn: &mut Txn<'_>, name: &str, user: &User) {
     if txn.state.policy.password(&Principal::user(name)) != user.password {
         end_tokens(txn, logins(name), |_| true);
+        self_service::revoke_where(txn, name, |_| true);
     }
     keep(txn, Kind::User.key(name), user);
 }
@@ -145,7 +178,7 @@ fn login(txn: &mut Txn<'_>, user: &str, digest: Digest, ttl: Millis) {
         }
     }
     let token =
-        Token { digest, user: Some(user.into()), roles: Vec::new(), made, expires: Some(made.after(ttl)) };
+        Token { made, expires: Some(made.after(ttl)), ..Token::new(digest, Some(user.into()), Vec::new()) };
     keep(txn, logins(user).within(&[format!("{:016x}", txn.revision().0).as_bytes()]), &token);
 }
 
@@ -173,7 +206,7 @@ fn logins(user: &str) -> Key {
     Kind::Login.key(user).within(&[&[0]])
 }
 
-fn end_tokens(txn: &mut Txn<'_>, prefix: Key, ends: impl Fn(&Token) -> bool) {
+pub(super) fn end_tokens(txn: &mut Txn<'_>, prefix: Key, ends: impl Fn(&Token) -> bool) {
     for (key, token) in all::<Token>(txn, prefix) {
         if ends(&token) {
             txn.delete(&key, Cause::Command);
@@ -181,12 +214,12 @@ fn end_tokens(txn: &mut Txn<'_>, prefix: Key, ends: impl Fn(&Token) -> bool) {
     }
 }
 
-fn all<T: for<'b> Decode<'b, ()>>(txn: &Txn<'_>, prefix: Key) -> Vec<(Key, T)> {
+pub(super) fn all<T: for<'b> Decode<'b, ()>>(txn: &Txn<'_>, prefix: Key) -> Vec<(Key, T)> {
     txn.view().front(prefix).map(|(key, record)| (key.clone(), decoded(&record.value))).collect()
 }
 
 /// Write a key, unless it says this already.
-fn keep(txn: &mut Txn<'_>, key: Key, value: &impl Encode<()>) {
+pub(super) fn keep(txn: &mut Txn<'_>, key: Key, value: &impl Encode<()>) {
     let value = minicbor::to_vec(value).expect("writing to memory cannot fail");
     if txn.get(&key).is_none_or(|record| *record.value != *value) {
         txn.put(key, value.into(), ContentType::Binary, None);

@@ -120,7 +120,7 @@ impl Judge<'_> {
     }
 
     /// Judge a command. Its conditions on sessions that it may not see become such as do not hold.
-    pub(crate) fn command(self, guards: &mut [Condition], action: &mut Action) -> Verdict {
+    pub fn command(self, guards: &mut [Condition], action: &mut Action) -> Verdict {
         self.conditions(guards)?;
         match action {
             Action::One(operation) => self.operation(operation),

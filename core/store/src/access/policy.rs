@@ -18,6 +18,8 @@ pub const NEVER: Timestamp = Timestamp(u64::MAX);
 pub struct Bearer {
     pub principal: Principal,
     pub expires: Option<Timestamp>,
+    /// From when on the client is warned of the expiry. A login is never warned.
+    pub warn_from: Option<Timestamp>,
     /// Where the token lies.
     pub key: Key,
 }
@@ -96,6 +98,12 @@ impl Policy {
         self.holders.is_empty()
     }
 
+    /// Whether authentication is disabled but roles exist, so that requests are checked without being rejected.
+    #[must_use]
+    pub fn is_dry_run(&self) -> bool {
+        !self.is_closed && !self.roles.is_empty()
+    }
+
     #[must_use]
     pub fn knows(&self, who: &Principal) -> bool {
         self.holders.contains_key(who)
@@ -139,6 +147,12 @@ impl Policy {
         if !self.is_closed || &*who.0 == CLUSTER {
             return Some(&self.all);
         }
+        self.configured_rights(who, now)
+    }
+
+    /// What the principal's roles allow, whether or not authentication is enabled. `None` if it is unknown or has expired.
+    #[must_use]
+    pub fn configured_rights(&self, who: &Principal, now: Timestamp) -> Option<&Arc<Rights>> {
         let holder = self.holders.get(who).filter(|it| it.expires.is_none_or(|end| now < end))?;
         let rights = || Rights::of(&self.roles_of(who).map(|(_, role)| role).collect::<Vec<_>>());
         let shared = || self.alike[&holder.roles].rights.get_or_init(|| Arc::new(rights())).clone();
@@ -221,7 +235,10 @@ impl Policy {
             }
             Kind::Token | Kind::Login => {
                 if let Some(previous) = previous {
-                    self.bearers.remove(&decoded::<Token>(&previous.value).digest);
+                    let old: Token = decoded(&previous.value);
+                    for digest in old.previous.iter().map(|(digest, _)| digest).chain([&old.digest]) {
+                        self.bearers.remove(digest);
+                    }
                 }
                 self.set_token(key, name, value.map(decoded));
             }
@@ -248,9 +265,16 @@ impl Policy {
 
     fn set_token(&mut self, key: &Key, name: &str, token: Option<Token>) {
         let mut holder = None;
-        if let Some(Token { digest, user, roles, expires, .. }) = token {
+        let is_named = matches!(Kind::of(key), Some((Kind::Token, _)));
+        let warn_from = token.as_ref().filter(|_| is_named).and_then(Token::warn_from);
+        if let Some(Token { digest, user, roles, expires, made, previous, .. }) = token {
             let principal = user.as_deref().map_or_else(|| Principal::token(name), Principal::user);
-            self.bearers.insert(digest, Bearer { principal, expires, key: key.clone() });
+            let bearer = Bearer { principal, expires, warn_from, key: key.clone() };
+            if let Some((digest, end)) = previous {
+                self.bearers
+                    .insert(digest, Bearer { expires: Some(end), warn_from: Some(made), ..bearer.clone() });
+            }
+            self.bearers.insert(digest, bearer);
             holder =
                 user.is_none().then(|| Holder { roles, password: None, expires, rights: OnceLock::new() });
         }

@@ -89,6 +89,22 @@ impl Rights {
     pub fn allow(&self, need: &Need) -> bool {
         self.is_admin || self.by_verb[need.verb as usize].cover(&need.names)
     }
+
+    /// The parts of a rule that these rights do not cover.
+    #[must_use]
+    pub fn missing(&self, rule: &Rule) -> Vec<Need> {
+        let mut missing = Vec::new();
+        for verb in rule.verbs.iter() {
+            let whole = verb.on(rule.names.clone());
+            if whole == Need::everything() {
+                missing.extend((!self.is_admin).then_some(whole));
+                continue;
+            }
+            missing
+                .extend(rule.spread().into_iter().map(|names| verb.on(names)).filter(|it| !self.allow(it)));
+        }
+        missing
+    }
 }
 
 impl Role {

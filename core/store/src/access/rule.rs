@@ -20,7 +20,7 @@ pub enum Verb {
     Purge,
     #[n(4)]
     Configure,
-    /// All of the above. Of everything, also users, members and backups.
+    /// All of the above. On everything, it also manages users and members and includes every [`Privilege`].
     #[n(5)]
     Admin,
 }
@@ -166,5 +166,47 @@ impl Need {
     #[must_use]
     pub fn everything() -> Self {
         Verb::Admin.on(Names::all(Family::ANY))
+    }
+}
+
+/// A part of administration that a role can have without `admin *`.
+///
+/// Each is a name in [`Family::ACCESS`], which no wildcard rule reaches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Privilege {
+    /// Save a backup.
+    Backup,
+    /// Add a node to the cluster.
+    Join,
+    /// Read roles, users, and tokens without their secrets.
+    ReadAccess,
+    /// Restart the lifetime of one's own token by rotating it.
+    RenewToken,
+}
+
+impl Privilege {
+    pub const ALL: [Self; 4] = [Self::Backup, Self::Join, Self::ReadAccess, Self::RenewToken];
+
+    /// Its resource name in a rule. These names are stored.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Backup => "backup",
+            Self::Join => "join",
+            Self::ReadAccess => "access",
+            Self::RenewToken => "own-token",
+        }
+    }
+
+    #[must_use]
+    pub fn need(self) -> Need {
+        let verb = if matches!(self, Self::Backup | Self::ReadAccess) { Verb::Read } else { Verb::Write };
+        verb.on(Names::One(Key::new(Family::ACCESS, self.name().as_bytes())))
+    }
+}
+
+impl From<Need> for Rule {
+    fn from(Need { verb, names }: Need) -> Self {
+        Self { verbs: Verbs::default().with(verb), names }
     }
 }

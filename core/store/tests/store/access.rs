@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coracle_store::access::{
-    Change, Denial, Kind, LOGINS, Limits, Names, Password, Rights, Role, Rule, User, Verb,
+    Change, Denial, Kind, LOGINS, Limits, Names, Password, Privilege, Rights, Role, Rule, User, Verb,
 };
 use coracle_store::command::{Delete, Precondition, Put};
 use coracle_store::limits::KEY_OVERHEAD;
@@ -195,6 +195,25 @@ fn who_have_the_same_roles_share_their_rights_until_the_last_has_gone() {
 #[test]
 fn below_its_level_nobody_closes_a_cluster() {
     assert_eq!(closed(Level::FIVE).1, Err(Refusal::Malformed));
+}
+
+#[test]
+fn privileges_and_self_service_start_at_level_seven_and_survive_a_restart() {
+    let [old, new] = [[1; 32].into(), [2; 32].into()];
+    let role = Role { rules: vec![Privilege::Backup.need().into()], ..Role::default() };
+    for (level, expected) in [(Level::SIX, Err(Refusal::Malformed)), (Level::SEVEN, Ok(()))] {
+        let mut store = closed(level).0;
+        for (who, change) in [
+            ("root", Change::Role("backup".into(), role.clone(), Precondition::None)),
+            ("ann", Change::IssueOwn("laptop".into(), old, Millis(99))),
+            ("ann", Change::Rotate(old, new, Millis(9))),
+        ] {
+            assert_eq!(apply(&mut store, Principal::user(who), Action::Access(vec![change])), expected);
+        }
+        let ends =
+            [old, new].map(|digest| restarted(&store).policy().bearer(&digest).and_then(|it| it.expires));
+        assert_eq!(ends, [10, 100].map(|end| expected.is_ok().then_some(Timestamp(end))));
+    }
 }
 
 #[test]

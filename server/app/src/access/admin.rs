@@ -5,7 +5,7 @@ use coracle_api::name::fold;
 use coracle_api::{Code, Span};
 use coracle_raft::world;
 use coracle_store::access::{
-    Basis, Change, Denial, Digest, Kind, Password, Policy, Role, Rule, Token, User, decoded,
+    Basis, Change, Denial, Digest, Kind, Need, Password, Policy, Rights, Role, Rule, Token, User, decoded,
 };
 use coracle_store::command::Precondition;
 use coracle_store::{Action, Level, Millis, Principal, Refusal, Revision, Timestamp, View};
@@ -19,8 +19,8 @@ pub const NAME_BYTES: usize = 255;
 /// Rules of a role, and roles of a user or token.
 pub const RULES: usize = 1_000;
 pub const ROLES: usize = 100;
-/// How long the token is good that a password gets.
-pub const LOGIN: Span = Span::from_millis_saturating(12 * 3_600_000);
+/// The default lifetime of a token.
+pub const TOKEN_TTL: Span = Span::from_millis_saturating(90 * 86_400_000);
 /// The name of the first administrator's role and token.
 pub const ADMIN: &str = "admin";
 
@@ -124,6 +124,48 @@ pub fn names(view: View<'_>, kind: Kind, after: Option<&str>, limit: usize) -> V
     all.take(limit).map(|(_, name)| name.to_owned()).collect()
 }
 
+/// All records of a kind whose names have this prefix. The name of a login is its user's name, a zero byte and a number.
+#[must_use]
+pub fn all<T: Kept>(view: View<'_>, kind: Kind, prefix: &str) -> Vec<(String, T)> {
+    let records = view.front(kind.key(prefix));
+    records
+        .filter_map(|(key, record)| Some((Kind::of(key)?.1.to_owned(), T::decode(&record.value))))
+        .collect()
+}
+
+/// A user's logins that have not expired, the oldest first.
+#[must_use]
+pub fn logins(app: &App, user: &str) -> Vec<Token> {
+    let all = look(app, |view, _| all::<Token>(view, Kind::Login, &format!("{user}\0")));
+    all.into_iter().map(|(_, login)| login).filter(|it| it.expires > Some(world::wall())).collect()
+}
+
+/// The principals that have a role.
+#[must_use]
+pub fn holders_of(app: &App, role: &str) -> Vec<Principal> {
+    look(app, |view, policy| {
+        let users = names(view, Kind::User, None, usize::MAX).into_iter().map(|it| Principal::user(&it));
+        let tokens = names(view, Kind::Token, None, usize::MAX).into_iter().map(|it| Principal::token(&it));
+        users.chain(tokens).filter(|who| policy.roles_of(who).any(|(name, _)| name == role)).collect()
+    })
+}
+
+/// The parts of a rule that a role, user or token lacks when authentication is enabled. `None` for an expired token.
+///
+/// # Errors
+/// There is no such role, user or token.
+pub fn missing(app: &App, kind: Kind, name: &str, rule: &Rule) -> Result<Option<Vec<Need>>, Fault> {
+    let who = match kind {
+        Kind::Role => return Ok(Some(Rights::of(&[&find::<Role>(app, name)?.0]).missing(rule))),
+        Kind::User => find::<User>(app, name).map(|_| Principal::user(name))?,
+        _ => match find::<Token>(app, name)?.0 {
+            Token { expires: Some(end), .. } if end <= world::wall() => return Ok(None),
+            token => token.user.as_deref().map_or_else(|| Principal::token(name), Principal::user),
+        },
+    };
+    Ok(look(app, |_, policy| policy.configured_rights(&who, world::wall()).map(|it| it.missing(rule))))
+}
+
 /// Look at the state of this node, with the index of who is known.
 pub fn look<T>(app: &App, look: impl FnOnce(View<'_>, &Policy) -> T) -> T {
     app.node.read(|store| look(store.view(), store.policy()))
@@ -145,8 +187,12 @@ pub async fn change(app: &App, caller: Caller, changes: Vec<Change>) -> Result<D
     propose(app, caller, changes).await?.map_err(|denial| denied(&denial))
 }
 
-async fn propose(app: &App, caller: Caller, changes: Vec<Change>) -> Result<Result<Done<()>, Denial>, Fault> {
-    app.needs(Level::SIX, caller.deadline).await?;
+pub(super) async fn propose(
+    app: &App,
+    caller: Caller,
+    changes: Vec<Change>,
+) -> Result<Result<Done<()>, Denial>, Fault> {
+    app.needs(changes.iter().map(Change::level).max().unwrap_or(Level::SIX), caller.deadline).await?;
     let reply = app.propose(caller, Action::Access(changes)).await?;
     if let Err(Refusal::Denied(denial)) = reply.result {
         return Ok(Err(*denial));
@@ -199,7 +245,7 @@ pub fn digest(token: &Secret) -> Digest {
 /// A token that is not yet made.
 #[must_use]
 pub fn token(digest: Digest, user: Option<Box<str>>, roles: Vec<Box<str>>, ttl: Option<Span>) -> Token {
-    Token { digest, user, roles, made: Timestamp(0), expires: ttl.map(|ttl| Timestamp(ttl.as_millis())) }
+    Token { expires: ttl.map(|ttl| Timestamp(ttl.as_millis())), ..Token::new(digest, user, roles) }
 }
 
 /// The changes that close a cluster with this permanent token of an administrator, whatever it had by that name.
@@ -222,7 +268,7 @@ pub async fn install(app: &App, digest: Digest, is_first: bool) -> Result<Done<(
     change(app, Caller::new(Principal::cluster(), Instant::now(), app.deadline()), changes).await
 }
 
-/// A token for a password, good for [`LOGIN`].
+/// A token for a password, valid for `--login-ttl`.
 ///
 /// # Errors
 /// It is not the user's, too many were tried, or the log cannot be reached.
@@ -235,7 +281,7 @@ pub async fn login(
     let (token, mut may_be_behind) = (draw(), true);
     loop {
         let (caller, stored) = proven(app, visitor, user, password).await?;
-        let login = Change::Login(stored, digest(&token), Millis(LOGIN.as_millis()));
+        let login = Change::Login(stored, digest(&token), Millis(app.config.login_ttl.as_millis()));
         match propose(app, caller, vec![login]).await? {
             // It was set anew a moment ago, perhaps to the same words.
             Err(Denial::Stranger) if std::mem::take(&mut may_be_behind) => {

@@ -1,6 +1,7 @@
 //! ② Who somebody is: by a token, by a password, or by the certificate of the connection.
 
 use std::net::IpAddr;
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
 use base64::Engine as _;
@@ -11,6 +12,7 @@ use coracle_api::name::fold;
 use coracle_store::access::{Basis, Digest, Policy};
 use coracle_store::{Principal, Store};
 
+use super::dry_run::Trial;
 use super::pass::Pass;
 use super::stranger;
 use crate::{App, Fault};
@@ -25,6 +27,8 @@ pub struct Visitor {
     has_idle_name: bool,
     /// Who it is in an open cluster, if it is none of them.
     stranger: Principal,
+    /// The user whose password an etcd client sent on this connection during the dry run. It grants nothing.
+    pub(super) etcd_user: OnceLock<Principal>,
 }
 
 impl Visitor {
@@ -35,7 +39,17 @@ impl Visitor {
         // A name that is neither a host's nor an address has no kind of its own.
         let user = |name: &str| Principal::user(name.strip_prefix("coracle:user:").unwrap_or(name));
         let has_idle_name = common.is_some() && !common_counts;
-        Self { from, users: names.map(user).collect(), has_idle_name, stranger: Principal::stranger(common) }
+        Self {
+            from,
+            users: names.map(user).collect(),
+            has_idle_name,
+            stranger: Principal::stranger(common),
+            etcd_user: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn has_certificate(&self) -> bool {
+        !self.users.is_empty() || self.has_idle_name
     }
 
     /// The pass of somebody who has proven nothing.
@@ -101,11 +115,21 @@ impl App {
             let shows_nothing = matches!(proof, Proof::Nothing | Proof::Other) && visitor.users.is_empty();
             // A token may be newer than what this node knows.
             let is_nobody = shows_nothing || (policy.is_empty() && !matches!(proof, Proof::Token(_)));
-            match found {
+            let pass = match found {
                 Some((who, basis)) => Pass::known(store, who, basis),
                 None => (is_nobody && !policy.is_closed()).then(|| visitor.pass()),
-            }
+            };
+            pass.map(|pass| self.track(store, visitor, proof, pass))
         })
+    }
+
+    /// Record the use of a token, and start the dry run of a request.
+    fn track(&self, store: &Store, visitor: &Visitor, proof: &Proof, mut pass: Pass) -> Pass {
+        if let (Proof::Token(digest), false) = (proof, pass.is_stranger()) {
+            self.gate.last_use.record(store.policy(), digest);
+        }
+        Trial::attach(store, visitor, proof, &mut pass);
+        pass
     }
 
     /// The pass of a visitor. An open cluster takes whoever proves nothing for a stranger.
@@ -135,10 +159,13 @@ impl App {
             }
             _ => self.node.read(|store| named(store.policy(), visitor, proof)),
         };
-        let known = |store: &Store| found.and_then(|(who, basis)| Pass::known(store, who, basis));
-        match self.node.read(known) {
+        let pass = self.node.read(|store| {
+            let known = found.and_then(|(who, basis)| Pass::known(store, who, basis));
+            let pass = known.or_else(|| (!is_closed).then(|| visitor.pass()))?;
+            Some(self.track(store, visitor, proof, pass))
+        });
+        match pass {
             Some(pass) => Ok(pass),
-            None if !is_closed => Ok(visitor.pass()),
             None if matches!(proof, Proof::Token(_) | Proof::Password(..)) => {
                 caught_up.and(Err(why_not(visitor, proof)))
             }
@@ -175,7 +202,7 @@ fn why_not(visitor: &Visitor, proof: &Proof) -> Fault {
         Proof::Token(_) => stranger("the token is unknown, has expired or was revoked"),
         Proof::Password(..) => super::password::wrong(),
         Proof::Other => stranger("Authorization is `Bearer` with a token that begins with cor_, or `Basic`"),
-        Proof::Nothing if visitor.users.is_empty() && !visitor.has_idle_name => {
+        Proof::Nothing if !visitor.has_certificate() => {
             super::denied(&coracle_store::access::Denial::Stranger)
         }
         Proof::Nothing => {

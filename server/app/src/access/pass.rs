@@ -1,5 +1,6 @@
 //! ② A pass: who asks, and all that the call has been allowed, so that it can be asked again.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coracle_raft::world;
@@ -7,6 +8,7 @@ use coracle_store::access::{Basis, Denial, Edition, NEVER, Need, Rights, Use};
 use coracle_store::{Principal, Refusal, Session, SessionId, Store, Timestamp, session};
 use tokio::time::Instant;
 
+use super::dry_run::Trial;
 use super::meter::Place;
 use super::{Sight, denied, stranger};
 use crate::refusal::refused;
@@ -18,6 +20,9 @@ pub struct Pass {
     pub principal: Principal,
     /// `None` of a stranger in an open cluster, who may do everything until that is closed.
     pub(super) known: Option<Arc<Known>>,
+    /// The client's address and, while the cluster is in a [dry run](super::dry_run), the request's state in it.
+    pub(super) from: Option<IpAddr>,
+    pub(super) trial: Option<Arc<Trial>>,
 }
 
 pub(super) struct Known {
@@ -32,6 +37,7 @@ pub(super) struct Footing {
     pub rights: Arc<Rights>,
     /// When the proof ends by itself.
     pub expires: Option<Timestamp>,
+    warn_from: Option<Timestamp>,
     edition: Edition,
 }
 
@@ -84,7 +90,11 @@ impl Footing {
         let expires =
             Some(basis.map_or(Some(NEVER), |basis| policy.proves(basis, who))?).filter(|end| *end != NEVER);
         let (rights, edition) = (policy.rights(who, store.now())?.clone(), policy.edition().clone());
-        Some(Self { rights, expires, edition }).filter(|it| it.holds(store))
+        let warn_from = match basis {
+            Some(Basis::Token(digest)) if expires.is_some() => policy.bearer(digest)?.warn_from,
+            _ => None,
+        };
+        Some(Self { rights, expires, warn_from, edition }).filter(|it| it.holds(store))
     }
 
     fn holds(&self, store: &Store) -> bool {
@@ -97,7 +107,7 @@ impl Pass {
     /// Of somebody who has proven nothing. It is good for nothing in a cluster that is closed.
     #[must_use]
     pub fn stranger(principal: Principal) -> Self {
-        Self { principal, known: None }
+        Self { principal, known: None, from: None, trial: None }
     }
 
     pub(super) fn known(store: &Store, principal: Principal, basis: Option<Basis>) -> Option<Self> {
@@ -107,20 +117,46 @@ impl Pass {
 
     fn with(principal: Principal, basis: Option<Basis>, footing: Footing) -> Self {
         let granted = Granted { footing, first: None, more: Vec::new(), place: None, is_counted: false };
-        Self { principal, known: Some(Arc::new(Known { basis, granted: Mutex::new(granted) })) }
+        Self {
+            principal,
+            known: Some(Arc::new(Known { basis, granted: Mutex::new(granted) })),
+            from: None,
+            trial: None,
+        }
     }
 
     /// Another pass of the same caller, which has been allowed nothing yet: for one of many things on one stream.
     #[must_use]
     pub fn another(&self) -> Self {
-        let Some(known) = &self.known else { return self.clone() };
-        Self::with(self.principal.clone(), known.basis, known.granted().footing.clone())
+        let pass = match &self.known {
+            Some(known) => Self::with(self.principal.clone(), known.basis, known.granted().footing.clone()),
+            None => Self::stranger(self.principal.clone()),
+        };
+        Self { from: self.from, trial: self.trial.as_deref().map(Trial::another), ..pass }
+    }
+
+    /// When the request's token or login expires.
+    #[must_use]
+    pub fn expires(&self) -> Option<Timestamp> {
+        self.known.as_ref()?.granted().footing.expires
+    }
+
+    /// When the request's token expires, if that is so soon that the client should be warned.
+    #[must_use]
+    pub fn expires_soon(&self) -> Option<Timestamp> {
+        let granted = self.known.as_ref()?.granted();
+        granted.footing.warn_from.filter(|from| *from <= world::wall()).and(granted.footing.expires)
+    }
+
+    pub(super) fn wants(&self) -> Vec<Want> {
+        self.known.as_ref().map_or_else(Vec::new, |known| known.granted().wants().cloned().collect())
     }
 
     /// Who asks the log by it.
     #[must_use]
     pub fn caller(&self, received: Instant, deadline: Instant) -> Caller {
         let mut caller = Caller::new(self.principal.clone(), received, deadline);
+        caller.trial.clone_from(&self.trial);
         if let Some(known) = &self.known {
             caller.basis = known.basis;
             caller.blind = Some(&known.granted().footing.rights).filter(|it| it.writes_blindly()).cloned();
@@ -158,6 +194,9 @@ impl Pass {
     /// The same if it is allowed by what is known here, as nearly always. Otherwise the want comes back.
     #[must_use]
     pub fn grant(&self, app: &App, want: Want) -> Option<Want> {
+        if let Some(trial) = &self.trial {
+            trial.check_want(app, &want);
+        }
         let known = self.known.as_ref()?;
         let is_allowed = match &want {
             Want::Right(need) => known.granted().footing.rights.allow(need),
@@ -246,6 +285,9 @@ impl Pass {
     /// A part of it is not allowed.
     pub fn check_etcd(&self, app: &App, transaction: &coracle_store::etcd::Transaction) -> Result<(), Fault> {
         self.check(app)?;
+        if let Some(trial) = &self.trial {
+            trial.check(app, |judge| judge.etcd(transaction));
+        }
         let Some(rights) = self.known.as_ref().map(|known| known.granted().footing.rights.clone()) else {
             return Ok(());
         };

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use coracle_api::Code;
-use coracle_api::auth::Secret;
+use coracle_api::auth::{Secret, WEAK_PASSWORD};
 use coracle_raft::world;
 use coracle_store::Principal;
 use coracle_store::access::Password;
@@ -224,23 +224,35 @@ impl App {
     /// What is stored of the password that a user is given. The one that it has stays as it is, and so do its logins.
     ///
     /// # Errors
-    /// It is empty or too long.
+    /// It is too short or too long.
     pub async fn password_for(&self, user: &str, given: &Secret) -> Result<Password, Fault> {
         match self.password_of(&Principal::user(user)) {
             Some(stored) if given.0.len() <= PASSWORD_BYTES && self.is_hash_of(stored, given).await? => {
                 Ok(stored)
             }
-            _ => self.hash_password(given).await,
+            _ => self.hash_password(user, given).await,
         }
     }
 
     /// What is stored of a new password.
-    async fn hash_password(&self, password: &Secret) -> Result<Password, Fault> {
+    async fn hash_password(&self, user: &str, password: &Secret) -> Result<Password, Fault> {
         if !(1..=PASSWORD_BYTES).contains(&password.0.len()) {
             return Err(Fault::new(
                 Code::InvalidArgument,
                 format!("a password has 1 to {PASSWORD_BYTES} bytes"),
             ));
+        }
+        let (length, min) = (password.0.chars().count(), self.config.min_password_length);
+        if length < min {
+            let detail =
+                format!("the password is too short: --min-password-length requires {min} characters");
+            return Err(Fault::new(Code::InvalidArgument, detail));
+        }
+        if length < WEAK_PASSWORD {
+            tracing::warn!(
+                user,
+                "a new password has fewer than {WEAK_PASSWORD} characters; --min-password-length rejects short passwords"
+            );
         }
         let turn = self.gate.passwords.turn.clone().acquire_owned().await.ok();
         Ok(hash(blank(), password, turn).await?.0)

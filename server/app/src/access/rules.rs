@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use coracle_api::name::{fold, fold_prefix};
 use coracle_recipes::{self as recipes, queue, topic};
-use coracle_store::access::{Names, Need, Rule, Verb, Verbs};
+use coracle_store::access::{Names, Need, Privilege, Rule, Verb, Verbs};
 use coracle_store::{Family, Key};
 
 /// In `kv/a to kv/b` the second is meant as the family. Read as a key, it would allow far more.
@@ -33,17 +33,54 @@ pub fn parse(text: &str) -> Result<Rule, String> {
     }
     let mut words = text.split_whitespace().peekable();
     let mut verbs = Vec::new();
-    while let Some(word) = words.next_if(|word| !word.contains(['/', '*']) && *word != "cluster") {
+    let is_verb = |word: &&str| !word.contains(['/', '*']) && *word != "cluster" && privilege(word).is_none();
+    while let Some(word) = words.next_if(is_verb) {
         verbs.extend(word.split(',').filter(|it| !it.is_empty()).map(verb));
     }
     let verbs: Verbs = verbs.into_iter().collect::<Result<_, _>>()?;
-    let names = match words.collect::<Vec<_>>()[..] {
+    let words: Vec<_> = words.collect();
+    if let Some(it) = words.first().and_then(|word| privilege(word)) {
+        let rule = Rule::from(it.need());
+        let is_exact = words.len() == 1 && verbs == rule.verbs;
+        return if is_exact {
+            Ok(rule)
+        } else {
+            Err(format!("the only rule for {} is `{}`", it.name(), self::text(&rule)))
+        };
+    }
+    let names = match words[..] {
         [names] if verbs != Verbs::default() => names_of(names, None)?,
         [first, "to", end] if verbs != Verbs::default() => names_of(first, Some(end))?,
         [_, _, ..] => return Err("one rule has one pattern; a space in a name is written %20".to_owned()),
         _ => return Err("a rule is verbs and names, such as `write locks/team-a.*`".to_owned()),
     };
     Ok(completed(Rule { verbs, names }))
+}
+
+fn privilege(word: &str) -> Option<Privilege> {
+    Privilege::ALL.into_iter().find(|it| it.name() == word)
+}
+
+/// Why a valid rule is probably not what its author meant.
+#[must_use]
+pub fn warning(rule: &Rule) -> Option<String> {
+    let (first, rule_text) = (rule.names.first(), text(rule));
+    let is_prefix = matches!(rule.names, Names::Prefix(_));
+    if first.family() == Family::SESSION {
+        let matches = |start: &[u8]| {
+            (first.name().starts_with(start) && first.name() != start)
+                || (is_prefix && start.starts_with(first.name()))
+        };
+        let is_owner = matches(b"user:") || matches(b"token:") || first.name() == b"anonymous";
+        let name = escaped(first);
+        return (!is_owner).then(|| {
+            format!("`{rule_text}` matches no user or token: sessions are named by their owner, as in sessions/token:ci or sessions/user:ann name={name}")
+        });
+    }
+    let lacks_star =
+        matches!(rule.names, Names::One(_)) && matches!(first.name().last(), Some(b'/' | b'.' | b'-' | b':'));
+    lacks_star
+        .then(|| format!("`{rule_text}` matches exactly one name; to match a prefix, write `{rule_text}*`"))
 }
 
 fn verb(word: &str) -> Result<Verb, String> {
@@ -131,6 +168,7 @@ pub fn text(rule: &Rule) -> String {
     let word = if family == Family::ANY { "*" } else { recipes::word(family) };
     let first = escaped(rule.names.first());
     let names = match &rule.names {
+        _ if family == Family::ACCESS => first,
         Names::Prefix(_) if first.is_empty() && matches!(family, Family::ANY | Family::CLUSTER) => {
             word.to_owned()
         }
@@ -150,7 +188,12 @@ pub fn text(rule: &Rule) -> String {
 /// The rule that would allow it.
 #[must_use]
 pub fn need_text(need: &Need) -> String {
-    text(&Rule { verbs: Verbs::default().with(need.verb), names: need.names.clone() })
+    let names = match &need.names {
+        // A list of all keys starts at the smallest key, a zero byte.
+        Names::Range(start, None) if start.name() == [0] => Names::all(start.family()),
+        names => names.clone(),
+    };
+    text(&need.verb.on(names).into())
 }
 
 fn escaped(key: &Key) -> String {

@@ -37,13 +37,17 @@ impl Vigil {
         if !is_changed && self.expiry.as_mut().is_none_or(|it| it.poll_unpin(context).is_pending()) {
             return Poll::Pending;
         }
-        self.changed = Some(Box::pin(self.app.node.access_changed()));
-        let left = self
-            .pass
-            .known
-            .as_ref()
-            .and_then(|known| known.granted().footing.expires)
-            .map(|end| end.since(world::wall()).0);
+        if self.changed.replace(Box::pin(self.app.node.access_changed())).is_some() {
+            self.pass.check_open_request(&self.app);
+        }
+        // A rotation can move the expiry time forward. The caller handles a failed check.
+        if self.pass.known.is_some() {
+            let _ = self.pass.check(&self.app);
+        }
+        let left = self.pass.expires().map(|end| end.since(world::wall()).0);
+        // The dry run records a request for as long as it stays open.
+        let left =
+            left.or_else(|| self.app.node.read(|store| store.policy().is_dry_run()).then_some(u64::MAX));
         let sleep = |left| Box::pin(tokio::time::sleep(Duration::from_millis(left).min(LONGEST_SLEEP)));
         self.expiry = left.filter(|left| *left > 0).map(sleep);
         Poll::Ready(())

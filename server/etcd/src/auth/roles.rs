@@ -4,7 +4,7 @@ use coracle_api::Code;
 use coracle_app::access::admin::{self, Kept};
 use coracle_app::access::rules;
 use coracle_app::{Fault, etcd};
-use coracle_store::access::{Kind, Need, Role, Rule, Verb, Verbs};
+use coracle_store::access::{Kind, Privilege, Role, Rule, Verb, Verbs};
 use coracle_store::command::Precondition;
 use coracle_store::{Family, Selection};
 
@@ -44,7 +44,7 @@ pub async fn get(call: Call, request: RoleRequest) -> Answer<Permissions> {
     let role = if let Some(role) = own {
         role
     } else {
-        call.demand(Need::everything).await.said()?;
+        call.demand(|| Privilege::ReadAccess.need()).await.said()?;
         admin::find::<Role>(&call.app, &sought(Kind::Role, &request.role).said()?).said()?.0
     };
     let mut perm: Vec<_> = if role.is_admin() {

@@ -5,7 +5,7 @@ use coracle_api::auth::Secret;
 use coracle_app::access::admin::{self, Kept};
 use coracle_app::{Fault, etcd};
 use coracle_store::Selection;
-use coracle_store::access::{Kind, Need, Password, User};
+use coracle_store::access::{Kind, Password, Privilege, User};
 use coracle_store::command::Precondition;
 use tonic::Status;
 
@@ -47,7 +47,7 @@ pub async fn add(call: Call, request: UserAddRequest) -> Answer<Bare> {
 /// Everybody may ask for its own roles.
 pub async fn get(call: Call, request: NameRequest) -> Answer<Roles> {
     if call.pass.principal.user_name() != Some(&request.name) {
-        call.demand(Need::everything).await.said()?;
+        call.demand(|| Privilege::ReadAccess.need()).await.said()?;
     }
     etcd::settle(&call.app, &call.caller(), &Selection::All, false).await.said()?;
     let (user, _) = admin::find::<User>(&call.app, &sought(Kind::User, &request.name).said()?).said()?;

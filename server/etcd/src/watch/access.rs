@@ -45,7 +45,7 @@ impl Open {
     /// The pass of a new watch. The first is counted with its stream, each other one as a request and a stream.
     pub(super) async fn admit(&mut self, keys: &Keys) -> Result<Pass, Fault> {
         let (app, pass) = (&self.call.app, self.call.pass.another());
-        if !pass.is_stranger() {
+        if !pass.skips_checks() {
             let is_first = std::mem::take(&mut self.is_new);
             pass.count_request(app, || is_first)?;
             pass.demand(app, Verb::Read.on(keys.names())).await?;

@@ -6,8 +6,9 @@ use coracle_app::Fault;
 use coracle_app::access::admin::{self, Kept};
 use coracle_app::access::rules;
 use coracle_app::look::Many;
+use coracle_raft::world;
 use coracle_store::access::{Change, Limits, Role, Token, User};
-use coracle_store::{Revision, Selection, View};
+use coracle_store::{Revision, Selection, Timestamp, View};
 use http::StatusCode;
 use serde::Serialize;
 
@@ -27,17 +28,18 @@ pub trait Said: Kept {
 }
 
 impl Said for Role {
-    type Body = api::Role;
+    type Body = api::RoleV2;
 
-    fn say(self, call: &Call, name: &str, revision: Revision) -> api::Role {
+    fn say(self, call: &Call, name: &str, revision: Revision) -> api::RoleV2 {
         let Limits { rate, streams, waits, sessions, bytes } = self.limits;
-        api::Role {
-            name: name.to_owned(),
-            allow: self.rules.iter().map(rules::text).collect(),
-            limits: api::Limits { rate, streams, waits, sessions, bytes },
-            bytes: admin::look(&call.edge, |_, policy| policy.bytes_of(name)),
-            revision: revision.0,
-        }
+        let mut role = api::RoleV2::default();
+        name.clone_into(&mut role.name);
+        role.allow = self.rules.iter().map(rules::text).collect();
+        role.limits = api::Limits { rate, streams, waits, sessions, bytes };
+        role.bytes = admin::look(&call.edge, |_, policy| policy.bytes_of(name));
+        role.revision = revision.0;
+        role.warnings = self.rules.iter().filter_map(rules::warning).collect();
+        role
     }
 }
 
@@ -56,19 +58,24 @@ impl Said for User {
 }
 
 impl Said for Token {
-    type Body = api::Token;
+    type Body = api::TokenV2;
 
-    fn say(self, _: &Call, name: &str, revision: Revision) -> api::Token {
-        api::Token {
-            name: name.to_owned(),
-            token: None,
-            roles: self.roles.into_iter().map(Into::into).collect(),
-            user: self.user.map(Into::into),
-            made: Instant::from_unix_ms(self.made.0),
-            expires: self.expires.map(|end| Instant::from_unix_ms(end.0)),
-            revision: revision.0,
-        }
+    fn say(self, call: &Call, name: &str, revision: Revision) -> api::TokenV2 {
+        let mut token = api::TokenV2::new(name.to_owned(), instant(self.made));
+        token.last_used = call.edge.last_use(&self).map(instant);
+        token.roles = self.roles.into_iter().map(Into::into).collect();
+        token.user = self.user.map(Into::into);
+        token.expires = self.expires.map(instant);
+        token.revision = revision.0;
+        token.self_issued = self.issuer.is_some();
+        token.previous_expires =
+            self.previous.map(|(_, end)| end).filter(|end| world::wall() < *end).map(instant);
+        token
     }
+}
+
+pub fn instant(time: Timestamp) -> Instant {
+    Instant::from_unix_ms(time.0)
 }
 
 pub fn name(call: &Call) -> Answer<Box<str>> {
@@ -101,7 +108,7 @@ pub async fn show<T: Said>(mut call: Call) -> Answer {
     Ok(respond::json(StatusCode::OK, call.edge.revision(), &said::<T>(&call, &name)?))
 }
 
-/// `DELETE /v1/auth/roles/{name}`
+/// `DELETE /v1/auth/users/{name}`
 pub async fn remove<T: Said>(mut call: Call) -> Answer {
     let name = name(&call)?;
     let caller = call.changes().await?;

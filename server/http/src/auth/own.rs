@@ -1,9 +1,9 @@
-//! ① What everybody does for itself: ask who it is, log in and out, change its password.
+//! ① What everybody does for itself: ask who it is, log in and out, change its password, manage its tokens.
 
-use coracle_api::Deleted;
 use coracle_api::auth as api;
-use coracle_app::access::{Proof, admin, refusal_of, rules};
-use coracle_store::access::User;
+use coracle_api::{Deleted, Page};
+use coracle_app::access::{Proof, admin, refusal_of, rules, self_service};
+use coracle_store::access::{Token, User};
 use http::StatusCode;
 
 use super::kept;
@@ -15,6 +15,8 @@ use crate::say::respond;
 
 pub const LOGIN: &str = r#"{"user":"ann","password":"…"}"#;
 pub const PASSWORD: &str = r#"{"user":"ann","password":"…","new_password":"…"}"#;
+pub const ROTATION: &str = r#"{"overlap":"10m"}"#;
+pub const OWN_TOKEN: &str = r#"{"ttl":"30d"}"#;
 
 /// `GET /v1/auth/me`
 pub async fn me(mut call: Call) -> Answer {
@@ -26,12 +28,11 @@ pub async fn me(mut call: Call) -> Answer {
         ((policy.is_closed(), roles, allow), view.revision())
     });
     let (closed, roles, allow) = me;
-    let me = api::Me {
-        principal: who.0.to_string(),
-        closed,
-        roles,
-        allow: allow.iter().map(rules::text).collect(),
-    };
+    let mut me = api::MeV2::default();
+    (me.principal, me.closed, me.roles) = (who.0.to_string(), closed, roles);
+    me.allow = allow.iter().map(rules::text).collect();
+    me.token_name = self_service::token_of(&call.edge, &call.pass).map(|(name, _)| name);
+    me.expires = call.pass.expires().map(kept::instant);
     Ok(respond::json(StatusCode::OK, revision, &me))
 }
 
@@ -41,7 +42,7 @@ pub async fn login(mut call: Call) -> Answer {
     call.query.done()?;
     let done = admin::login(&call.edge, &call.peer.visitor, &user, &password).await;
     let answer = done.map(|done| {
-        let body = api::LoggedIn { token: done.outcome.clone(), valid_for: admin::LOGIN };
+        let body = api::LoggedIn { token: done.outcome.clone(), valid_for: call.edge.config.login_ttl };
         respond::done(&done, StatusCode::OK, &body)
     });
     Ok(of_user(&call, &user, answer.map_err(Refused::from)))
@@ -80,4 +81,42 @@ pub async fn logout(mut call: Call) -> Answer {
     );
     response.extensions_mut().insert(Noted(String::new(), None));
     Ok(response)
+}
+
+/// `POST /v1/auth/rotate`
+pub async fn rotate(mut call: Call) -> Answer {
+    let api::Rotation { overlap, token, .. } = call.secret_json(ROTATION).await?;
+    let (secret, caller) = (super::secret(token)?, super::without_key(&mut call)?);
+    let done = self_service::rotate(&call.edge, &call.pass, caller, admin::digest(&secret), overlap).await?;
+    let mut response = super::made(&call, &done.outcome, secret, &done)?;
+    *response.status_mut() = StatusCode::OK;
+    Ok(response)
+}
+
+/// `GET /v1/auth/own-tokens`
+pub async fn tokens(mut call: Call) -> Answer {
+    super::settle(&mut call).await?;
+    let names = self_service::list(&call.edge, &call.pass);
+    let items = names.iter().filter_map(|name| kept::said::<Token>(&call, name).ok()).collect();
+    let revision = call.edge.revision();
+    Ok(respond::json(StatusCode::OK, revision, &Page { items, next_cursor: None, revision: revision.0 }))
+}
+
+/// `PUT /v1/auth/own-tokens/{name}`
+pub async fn new_token(mut call: Call) -> Answer {
+    let label = kept::name(&call)?;
+    let api::OwnTokenConfig { ttl, token, .. } = call.secret_json(OWN_TOKEN).await?;
+    let (secret, caller) = (super::secret(token)?, super::without_key(&mut call)?);
+    let done =
+        self_service::issue(&call.edge, &call.pass, caller, &label, admin::digest(&secret), ttl).await?;
+    super::made(&call, &done.outcome, secret, &done)
+}
+
+/// `DELETE /v1/auth/own-tokens/{name}`
+pub async fn revoke_token(mut call: Call) -> Answer {
+    let label = kept::name(&call)?;
+    let caller = call.changes().await?;
+    let done = self_service::revoke(&call.edge, &call.pass, caller, &label).await?;
+    let body = Deleted { deleted: 1, revision: done.revision.0, previous: None };
+    Ok(super::noted(respond::done(&done, StatusCode::OK, &body), &body))
 }

@@ -38,6 +38,7 @@ impl Entered {
     pub fn leave(self, edge: &Edge, peer: &Arc<Peer>, response: Response) -> Response {
         let is_plain = !matches!(response.body(), Body::Streamed(_))
             && response.extensions().is_empty()
+            && self.pass.expires_soon().is_none()
             && (!self.way.reads() || self.pass.check(edge).is_ok());
         if is_plain { response } else { Exit::new(edge, peer, self).leave(response) }
     }
@@ -106,6 +107,10 @@ impl Exit {
 
     /// The answer, once the audit log has what it wants of it.
     fn told(&mut self, mut response: Response) -> Response {
+        let expires = self.pass.expires_soon().map(|end| coracle_api::Instant::from_unix_ms(end.0));
+        if let Some(value) = expires.and_then(|end| end.to_string().try_into().ok()) {
+            response.headers_mut().insert(coracle_api::auth::TOKEN_EXPIRES, value);
+        }
         let noted = response.extensions_mut().remove::<Noted>();
         let problem = response.extensions().get().map(|Carried(problem)| problem);
         let refusal = problem.filter(|it| refusal_of(it.code).is_some());

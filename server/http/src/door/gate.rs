@@ -36,6 +36,9 @@ pub fn enter(mut call: Call, way: &'static Way) -> (Handled, Option<Entered>) {
         Access::Password => Some(call.pass.clone()),
         _ => call.edge.recognise(&call.peer.visitor, &proof),
     };
+    if let Some(pass) = &pass {
+        start_trial(&call, way, pass);
+    }
     match pass {
         Some(pass) if !way.is_audited(&call.edge) && is_let_in(&call, way, &pass) => {
             // Only the refusals of somebody who is known are worth a target.
@@ -45,6 +48,13 @@ pub fn enter(mut call: Call, way: &'static Way) -> (Handled, Option<Entered>) {
         }
         pass => (Box::pin(guarded(call, way, pass.ok_or(proof))), None),
     }
+}
+
+/// The operator's own calls, which set up access control and find the members to query, are not worth reporting.
+fn start_trial(call: &Call, way: &Way, pass: &Pass) {
+    let is_setup =
+        || way.route.starts_with("/v1/auth/") || (way.route == "/v1/members" && way.method.is_safe());
+    pass.start_trial(&call.edge, way.route, is_setup);
 }
 
 /// Whether [`admit`] would say yes without asking anybody. Ways that need more of it are all audited.
@@ -72,7 +82,10 @@ async fn admit(call: &mut Call, way: &Way, pass: Result<Pass, Proof>) -> Answer<
     call.pass = match pass {
         Ok(pass) => pass,
         Err(proof) => match Box::pin(call.edge.identify(&call.peer.visitor, &proof)).await {
-            Ok(pass) => pass,
+            Ok(pass) => {
+                start_trial(call, way, &pass);
+                pass
+            }
             Err(fault) => {
                 call.pass = Pass::stranger(call.edge.claimant(&call.peer.visitor, &proof));
                 return Err(fault.into());
@@ -90,7 +103,7 @@ async fn admit(call: &mut Call, way: &Way, pass: Result<Pass, Proof>) -> Answer<
         }
     }
     // Members are changed beside the log.
-    if way.access == Access::Admin && !way.method.is_safe() {
+    if matches!(way.access, Access::Admin | Access::Privilege(_)) && !way.method.is_safe() {
         Box::pin(call.pass.confirm(&call.edge)).await?;
     }
     Ok(())
@@ -113,6 +126,7 @@ fn wants(call: &Call, way: &Way) -> Answer<[Option<Want>; 2]> {
             return Ok([call.name(NAME)?.parse().ok().map(|id| Want::Session(id, how)), None]);
         }
         Access::Cluster(verb) => (Some(verb.on(Names::all(Family::CLUSTER))), None),
+        Access::Privilege(it) => (Some(it.need()), None),
         Access::Admin => (Some(Need::everything()), None),
     };
     Ok([first.map(Want::Right), second.map(Want::Right)])

@@ -5,7 +5,7 @@
 
 use coracle_recipes as recipes;
 use coracle_store::Family;
-use coracle_store::access::{Use, Verb};
+use coracle_store::access::{Privilege, Use, Verb};
 use http::Method;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +23,7 @@ pub enum Access {
     Subscription(Option<Verb>),
     Session(Use),
     Cluster(Verb),
+    Privilege(Privilege),
     Admin,
 }
 
@@ -42,8 +43,14 @@ impl Access {
                 _,
                 ["v1", "kv", ..]
                 | ["v1", "txn" | "events" | "limits" | "sessions"]
-                | ["v1", "auth", "me" | "logout"],
+                | ["v1", "auth", "me" | "logout" | "rotate"]
+                | ["v1", "auth", "own-tokens", ..],
             ) => Self::Known,
+            ("GET", ["v1", "auth", "roles" | "users" | "tokens" | "check" | "dry-run", ..]) => {
+                Self::Privilege(Privilege::ReadAccess)
+            }
+            ("GET", ["v1", "snapshot"]) => Self::Privilege(Privilege::Backup),
+            ("POST", ["v1", "members"]) => Self::Privilege(Privilege::Join),
             ("GET", ["v1", "sessions", _]) => Self::Session(Use::Look),
             (_, ["v1", "sessions", _, "renew" | "hold"]) => Self::Session(Use::Renew),
             (_, ["metrics"] | ["v1", "cluster"] | ["v1", "maintenance", "hash"]) => Self::Cluster(Verb::Read),
@@ -93,6 +100,7 @@ impl Access {
                 )
             }
             Self::Cluster(verb) => format!("{} cluster", word(verb)),
+            Self::Privilege(it) => coracle_app::access::rules::need_text(&it.need()),
             Self::Admin => "admin *".into(),
         }
     }

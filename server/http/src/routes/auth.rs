@@ -4,17 +4,28 @@ use coracle_api::Code::{
     AlreadyExists, LastAdmin, NotImplemented, RevisionMismatch, RoleNotFound, TokenNotFound, UserNotFound,
 };
 use coracle_api::auth::{
-    Init, LoggedIn, Login, Me, PasswordChange, Role, RoleConfig, Status, Token, TokenConfig, User, UserConfig,
+    Check, DryRun, Init, LoggedIn, Login, LoginInfo, MeV2 as Me, OwnTokenConfig, PasswordChange, RoleConfig,
+    RoleDeleted, RoleV2 as Role, Rotation, Status, TokenConfig, TokenV2 as Token, User, UserConfig,
 };
 use coracle_api::{Deleted, Page};
 use coracle_store::access;
 
-use crate::auth::{self, kept, own};
+use crate::auth::{self, inspect, kept, own};
 use crate::routes::endpoint::{Endpoint, Family, delete, get, post, put};
 use crate::routes::params::{self, Param};
 
 const REPLACE: Param =
     Param::flag("replace").says("End a token that has this name. Otherwise that is refused.");
+const QUESTION: &[Param] = &[
+    Param::text("subject")
+        .says("Whose permissions to check: `role:NAME`, `user:NAME` or `token:NAME`.")
+        .example("role:team-a")
+        .required(),
+    Param::text("rule")
+        .says("The permission to check, written as a rule.")
+        .example("write locks/deploy")
+        .required(),
+];
 const CONDITIONS: &[Param] = &[params::IF_MATCH, params::IF_ABSENT];
 
 pub fn family() -> Family {
@@ -30,6 +41,19 @@ fn rows() -> Vec<Endpoint> {
         post("/v1/auth/logout", own::logout).says("End the token of a login.").changes().answers::<Deleted>(200),
         put("/v1/auth/password", own::password).says("Change one's own password, and end one's logins.")
             .json_required::<PasswordChange>().sample(own::PASSWORD).answers::<User>(200),
+        post("/v1/auth/rotate", own::rotate).says("Replace the secret of the request's token.")
+            .more("The token keeps its name, roles and sessions. Its lifetime restarts only if the caller has the rule `write own-token`.")
+            .json::<Rotation>().sample(own::ROTATION).changes().answers::<Token>(200).problems(&[AlreadyExists, TokenNotFound, NotImplemented]),
+        get("/v1/auth/own-tokens", own::tokens).says("List the tokens that the calling user created for itself.").reads().answers::<Page<Token>>(200),
+        put("/v1/auth/own-tokens/{name}", own::new_token).says("Create a token for the calling user.")
+            .more("The request must use the user's password or a login. The token is named `USER.NAME`, and a password change revokes it.")
+            .json::<OwnTokenConfig>().sample(own::OWN_TOKEN).changes().answers::<Token>(201).problems(&[AlreadyExists, TokenNotFound, NotImplemented]),
+        delete("/v1/auth/own-tokens/{name}", own::revoke_token).says("Revoke a token that the calling user created for itself.")
+            .changes().answers::<Deleted>(200).problems(&[TokenNotFound, NotImplemented]),
+        get("/v1/auth/check", inspect::check).says("Check whether a role, user or token has a permission.")
+            .takes(QUESTION).reads().answers::<Check>(200).problems(&[RoleNotFound, UserNotFound, TokenNotFound]),
+        get("/v1/auth/dry-run", inspect::dry_run).says("List the clients that this node would have rejected with authentication enabled.")
+            .reads().answers::<DryRun>(200),
         get("/v1/auth/status", auth::status).says("Whether the cluster is closed.").reads().answers::<Status>(200),
         put("/v1/auth/status", auth::set_status).says("Close the cluster, or open it to everybody.")
             .json_required::<Status>().sample(r#"{"closed":false}"#).changes().answers::<Status>(200).problems(&[LastAdmin, NotImplemented]),
@@ -41,10 +65,11 @@ fn rows() -> Vec<Endpoint> {
         put("/v1/auth/roles/{name}", auth::set_role).says("Make a role, or replace its rules and limits.")
             .takes(CONDITIONS).json_required::<RoleConfig>().sample(auth::ROLE).changes().answers::<Role>(200).answers::<Role>(201)
             .problems(&[AlreadyExists, RoleNotFound, RevisionMismatch, LastAdmin, NotImplemented]),
-        delete("/v1/auth/roles/{name}", kept::remove::<access::Role>).says("Remove a role, from all that have it.")
-            .changes().answers::<Deleted>(200).problems(&[RoleNotFound, LastAdmin, NotImplemented]),
+        delete("/v1/auth/roles/{name}", auth::remove_role).says("Remove a role, from all that have it.")
+            .changes().answers::<RoleDeleted>(200).problems(&[RoleNotFound, LastAdmin, NotImplemented]),
         get("/v1/auth/users", kept::list::<access::User>).says("List users.").pages().reads().answers::<Page<User>>(200),
         get("/v1/auth/users/{name}", kept::show::<access::User>).says("A user.").reads().answers::<User>(200).problems(&[UserNotFound]),
+        get("/v1/auth/users/{name}/logins", inspect::logins).says("List a user's logins.").reads().answers::<Page<LoginInfo>>(200).problems(&[UserNotFound]),
         put("/v1/auth/users/{name}", auth::set_user).says("Make a user, or change its roles or password.")
             .takes(CONDITIONS).json::<UserConfig>().changes().answers::<User>(200).answers::<User>(201)
             .problems(&[AlreadyExists, UserNotFound, RoleNotFound, RevisionMismatch, LastAdmin, NotImplemented]),

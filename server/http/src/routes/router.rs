@@ -55,7 +55,7 @@ impl Way {
     /// Programs configure and purge objects all day: that goes only into a file of its own.
     pub fn is_audited(&self, app: &App) -> bool {
         match self.access {
-            Access::Admin => !self.method.is_safe() || self.route == "/v1/snapshot",
+            Access::Admin | Access::Privilege(_) => !self.method.is_safe() || self.route == "/v1/snapshot",
             Access::Password | Access::Cluster(Verb::Configure) => true,
             Access::Object(Verb::Break | Verb::Purge | Verb::Configure, _)
             | Access::Subscription(None | Some(Verb::Purge | Verb::Configure)) => {

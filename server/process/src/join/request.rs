@@ -214,7 +214,7 @@ fn refused(problem: &Problem) -> No {
         _ if problem.extra.contains_key("wrong_port") => No::Ever(problem.detail.clone()),
         Code::Unrecognised if !passes => No::Ever(format!("no node of Coracle answers there: {problem}")),
         Code::Unauthenticated | Code::PermissionDenied => {
-            No::Ever(format!("{problem}: --join-token-file names the token of an administrator"))
+            No::Ever(format!("{problem}: --join-token-file must name a token with the rule `write join`"))
         }
         Code::AlreadyExists => No::Taken(problem.to_string()),
         _ if passes => No::Yet(problem.to_string()),

@@ -1,12 +1,15 @@
 //! Who may do what, on a node that is closed.
 
 mod audit;
+mod delegation;
+mod dry_run;
 mod identity;
 mod limits;
 mod matrix;
 mod parts;
 mod sessions;
 mod taken_back;
+mod tokens;
 
 use std::net::SocketAddr;
 

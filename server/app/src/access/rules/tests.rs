@@ -10,6 +10,8 @@ fn a_rule_says_what_it_allows() {
         ("purge queues/jobs", "read,purge queues/jobs"),
         ("watch topics/orders.*", "read topics/orders.*"),
         ("admin */team-a.*", "admin */team-a.*"),
+        ("read  backup", "read backup"),
+        ("write join", "write join"),
         ("admin */*", "admin *"),
         ("read cluster/*", "read cluster"),
         ("read kv/a%20b%2a%ff*", "read kv/a%20b%2A%FF*"),
@@ -50,6 +52,9 @@ fn a_mistake_is_named_and_never_read_as_something_else() {
         ("read cluster/a", "no names"),
         ("read v2/a", "v2/a/*"),
         ("read auth/*", "no family"),
+        ("admin backup", "`read backup`"),
+        ("read,write access", "`read access`"),
+        ("join", "`write join`"),
     ] {
         assert!(parse(typed).is_err_and(|why| why.contains(says)), "{typed}: {:?}", parse(typed));
     }

@@ -65,5 +65,15 @@ pub fn access(page: &mut Page, edge: &Edge) {
     page.counter("access_unauthenticated", "Calls refused because their caller is not known", strangers);
     page.counter("access_denied", "Calls refused for want of a right", denied);
     page.counter("access_limited", "Calls refused for a limit of a role, or after wrong passwords", limited);
+    let dry_run = edge.gate.dry_run.total.load(Ordering::Relaxed);
+    page.counter(
+        "access_would_reject",
+        "Requests that would have been rejected with authentication enabled",
+        dry_run,
+    );
+    let tokens = coracle_app::access::expiry::Expiries::of(edge);
+    let earliest = tokens.earliest.map(|end| end.0 / 1000);
+    page.maybe("token_expiry_timestamp_seconds", "When the next access token expires", earliest);
+    page.gauge("tokens_expiring", "Long-lived access tokens that expire within a week", tokens.soon.len());
     page.counter("audit_left_out", "Lines that the audit log does not have", edge.gate.audit.left_out());
 }

@@ -14,7 +14,8 @@ const PLANTED: &str = "PLANTED";
 const PUBLIC: &str = "home docs.list docs.get livez readyz version openapi problems.get";
 /// They name nothing in their path or query, or have tests of their own.
 const FOR_THE_KNOWN: &str = "auth.me auth.logout auth.status.get limits members.list members.get txn events locks.create \
-    sessions.list sessions.create sessions.get sessions.delete sessions.renew sessions.hold";
+    sessions.list sessions.create sessions.get sessions.delete sessions.renew sessions.hold \
+    auth.rotate auth.own-tokens.list auth.own-tokens.put auth.own-tokens.delete";
 const BREAK: &str = "locks.delete semaphores.delete queues.break";
 const PURGE: &str = "barriers.delete barriers.delete_many counters.delete counters.delete_many fences.delete \
     fences.delete_many latches.delete latches.delete_many queues.delete queues.messages.delete queues.purge topics.delete \

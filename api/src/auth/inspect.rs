@@ -1,0 +1,114 @@
+//! Responses that explain the access configuration: the caller, roles, permission checks and the dry run.
+
+use serde::{Deserialize, Serialize};
+
+use super::Limits;
+use crate::Instant;
+
+/// The caller's identity and permissions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Me"))]
+#[non_exhaustive]
+pub struct MeV2 {
+    /// `user:ann` or `token:ci`; with authentication disabled, also `anonymous`.
+    pub principal: String,
+    /// Whether authentication is enabled.
+    pub closed: bool,
+    pub roles: Vec<String>,
+    /// The rules of all its roles.
+    pub allow: Vec<String>,
+    /// The name of the request's token. Absent for a login, a password or a certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_name: Option<String>,
+    /// When the request's token or login expires. Absent if the credential does not expire.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<Instant>,
+}
+
+/// A role.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthRole"))]
+#[non_exhaustive]
+pub struct RoleV2 {
+    pub name: String,
+    pub allow: Vec<String>,
+    pub limits: Limits,
+    /// The current usage that counts toward `limits.bytes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+    /// The revision of its last change.
+    pub revision: u64,
+    /// Explanations of rules that are valid, but probably mistyped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// Response of `DELETE /v1/auth/roles/{name}`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct RoleDeleted {
+    pub deleted: u64,
+    pub revision: u64,
+    /// The principals that had the role, such as `token:ci`. They remain valid, without the role's rules and limits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_from: Vec<String>,
+}
+
+/// Response of `GET /v1/auth/check`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthCheck"))]
+#[non_exhaustive]
+pub struct Check {
+    pub allowed: bool,
+    /// The rules to add.
+    pub missing: Vec<String>,
+    /// Whether the token has expired, so that it is allowed nothing.
+    pub expired: bool,
+}
+
+/// The requests to one node that would have been rejected if authentication were enabled.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthDryRun"))]
+#[non_exhaustive]
+pub struct DryRun {
+    /// Whether requests are being checked: authentication is disabled and at least one role exists.
+    pub active: bool,
+    /// The most recent first. A client is left out once its roles have the permissions that it lacked.
+    pub rejections: Vec<Rejection>,
+    /// The number of older entries that the node dropped to limit its memory.
+    pub dropped: u64,
+}
+
+/// Requests of one principal from one address that would have been rejected for one reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthRejection"))]
+#[non_exhaustive]
+pub struct Rejection {
+    pub principal: String,
+    /// The client's IP address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    pub reason: String,
+    /// Up to 8 of the rules that the principal lacks.
+    pub missing: Vec<String>,
+    /// The route or etcd method of the last request.
+    pub request: String,
+    pub count: u64,
+    pub last_seen: Instant,
+}
+
+impl Rejection {
+    #[must_use]
+    pub fn new(principal: String, reason: String, last_seen: Instant) -> Self {
+        Self {
+            principal,
+            from: None,
+            reason,
+            missing: Vec::new(),
+            request: String::new(),
+            count: 0,
+            last_seen,
+        }
+    }
+}
