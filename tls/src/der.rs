@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 
 const BOOLEAN: u8 = 0x01;
-const OID: u8 = 0x06;
+pub(crate) const OID: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa3;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
+use crate::ecdsa::P521Key;
 use crate::{Facts, Role, TlsError, pem, provider, unusable};
 
 const KINDS: &str =
-    "keys are RSA of 2048 to 4096 bits, ECDSA on P-256 or P-384, or Ed25519, and this is none of them";
+    "keys are RSA of 2048 to 4096 bits, ECDSA on P-256, P-384 or P-521, or Ed25519, and this is none of them";
 const VERSION_1: &str = "it is of version 1, which names no host: sign it again, giving `openssl x509 -req` an -extfile with the line subjectAltName=DNS:HOST";
 
 /// See the module.
@@ -23,8 +24,13 @@ impl Identity {
     /// A file cannot be used, or no certificate belongs to the key.
     pub fn read(certificate: &Path, key: &Path, role: Role) -> Result<Self, TlsError> {
         let mut chain = pem::certificates(certificate, role)?;
-        let signer = provider().key_provider.load_private_key(pem::key(key)?);
-        let signer = signer.map_err(|_| unusable("the private key", key, KINDS))?;
+        let secret = pem::key(key)?;
+        let signer = provider().key_provider.load_private_key(secret.clone_key()).ok();
+        let signer = signer.or_else(|| P521Key::load(&secret)).ok_or_else(|| {
+            let found = chain.iter().find_map(|one| Facts::of(one)?.unsupported_key());
+            let found = found.map(|kind| format!(": its certificate is for {kind}")).unwrap_or_default();
+            unusable("the private key", key, format!("{KINDS}{found}"))
+        })?;
         let fit =
             |one: &CertificateDer<'static>| CertifiedKey::new(vec![one.clone()], signer.clone()).keys_match();
         let Some(own) = chain.iter().position(|one| fit(one).is_ok()) else {

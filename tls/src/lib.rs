@@ -2,7 +2,9 @@
 //!
 //! Not here: sockets, and the names of flags. Cryptography and the building of chains are those of rustls (ADR 0023).
 
+mod algorithm;
 mod der;
+mod ecdsa;
 mod identity;
 mod pem;
 mod pinned;
@@ -38,9 +40,13 @@ impl From<rustls::Error> for TlsError {
 
 /// The cryptography of every configuration (ADR 0007).
 #[must_use]
-#[allow(deprecated, reason = "ring has no post-quantum key exchange, which ADR 0007 accepts")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(CryptoProvider { signature_verification_algorithms: *ecdsa::ALGORITHMS, ..ring_provider() })
+}
+
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, which ADR 0007 accepts")]
+fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 fn unusable(what: &str, path: &Path, reason: impl std::fmt::Display) -> TlsError {

@@ -5,6 +5,8 @@ use std::{fmt, io};
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription as Alert, CertificateError, Error, InvalidMessage};
 
+use crate::algorithm;
+
 /// `Display` calls the other side "it".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
@@ -19,12 +21,17 @@ pub enum Refusal {
     Ours(&'static str),
 }
 
+const SUPPORTED: &str = "That is not supported: sign it with RSA or with ECDSA on P-256, P-384 or P-521, each with SHA-256, SHA-384 or SHA-512, or with Ed25519";
+
 const ALERTS: [(Alert, &str); 8] = [
     (Alert::CertificateRevoked, "it refuses our certificate, which is revoked"),
     (Alert::CertificateRequired, "it requires a client certificate"),
     (Alert::CertificateExpired, "it refuses our certificate, which has expired or is not valid yet"),
     (Alert::UnknownCA, "it refuses our certificate, whose authority it does not trust"),
-    (Alert::DecryptError, "it refuses our certificate, whose signature is of no authority that it trusts"),
+    (
+        Alert::DecryptError,
+        "it refuses our certificate, whose signature is of no authority that it trusts, or of an unsupported algorithm",
+    ),
     (
         Alert::UnsupportedCertificate,
         "it refuses our certificate, whose extendedKeyUsage lacks clientAuth or serverAuth",
@@ -61,6 +68,11 @@ impl Refusal {
         // What rustls has no word for keeps the name that webpki gave it.
         let is = |name| format!("{error:?}").contains(name);
         Self::Theirs(match error {
+            E::UnsupportedSignatureAlgorithmForPublicKeyContext { signature_algorithm_id: signature, public_key_algorithm_id: key }
+                if !algorithm::is_supported_key(key) =>
+            {
+                format!("is signed by {}, using a key of {}. {SUPPORTED}", algorithm::name(signature), algorithm::name(key))
+            }
             E::UnknownIssuer | E::BadSignature | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => return Self::Foreign,
             E::Other(_) if is("CaUsedAsEndEntity") => return Self::Foreign,
             E::Other(_) if is("UnsupportedCertVersion") => "is of version 1: sign it again, with a subjectAltName".to_owned(),
@@ -76,7 +88,9 @@ impl Refusal {
                 let names = if names.is_empty() { "no host".to_owned() } else { names.join(", ") };
                 format!("is not for {}: its subjectAltName names {names}", expected.to_str())
             }
-            E::UnsupportedSignatureAlgorithmContext { .. } => "is signed in a way that is not supported, such as SHA-1 or P-521".to_owned(),
+            E::UnsupportedSignatureAlgorithmContext { signature_algorithm_id: signature, .. } => {
+                format!("is signed by {}. {SUPPORTED}", algorithm::name(signature))
+            }
             error => format!("is not accepted: {error}"),
         })
     }

@@ -67,6 +67,7 @@ impl Port {
         };
         let [own, authorities, (list, _)] = self.settings(config);
         let dates = Dates {
+            unusable_cas: unusable_cas(authorities.1),
             own: Term::of(own, Role::Server),
             authorities: Term::of(authorities, Role::Client),
             list: credentials.revoked().next_update().map(|next| (list, next)),
@@ -75,6 +76,23 @@ impl Port {
         };
         Ok((credentials, dates))
     }
+}
+
+/// A warning for each CA in the file whose key is of an unsupported kind.
+fn unusable_cas(file: Option<&PathBuf>) -> Vec<String> {
+    // A pipe can be read only once.
+    let Some(file) = file.filter(|file| file.is_file()) else { return Vec::new() };
+    let certificates = coracle_tls::certificates(file, Role::Client).unwrap_or_default();
+    let warning = |facts: Facts<'_>| {
+        Some(format!(
+            "a CA can verify no certificate: its key is {}, which is not supported. Use RSA with 2048 to 8192 bits, \
+             ECDSA on P-256, P-384 or P-521, or Ed25519 name={:?} file={}",
+            facts.unsupported_key()?,
+            facts.common_name().unwrap_or_default(),
+            file.display()
+        ))
+    };
+    certificates.iter().filter_map(|one| warning(Facts::of(one)?)).collect()
 }
 
 fn edge_tls(config: &Config) -> Option<EdgeTls> {
@@ -108,6 +126,7 @@ pub struct Dates {
     list: Option<(&'static str, u64)>,
     /// Of a peer with the same files, against this node.
     objection: Option<Refusal>,
+    unusable_cas: Vec<String>,
     reminded: Option<u64>,
 }
 
@@ -146,7 +165,9 @@ impl Dates {
             Some(at) if at > first_end && now < at + HOUR => return,
             Some(at) if now <= first_end && now < at + DAY => return,
             Some(_) => {}
-            None => self.objection().into_iter().for_each(|words| tracing::warn!("{words}")),
+            None => {
+                self.objection().iter().chain(&self.unusable_cas).for_each(|words| tracing::warn!("{words}"))
+            }
         }
         self.reminded = Some(now);
         for term in self.terms() {
@@ -218,7 +239,14 @@ mod tests {
     fn reminders_come_daily_then_at_the_end_then_hourly() {
         let end = 2 * DAY + 60;
         let own = Some(Term { setting: "tls_cert", file: PathBuf::new(), valid: 0..=end });
-        let mut dates = Dates { own, authorities: None, list: None, objection: None, reminded: None };
+        let mut dates = Dates {
+            own,
+            authorities: None,
+            list: None,
+            objection: None,
+            unusable_cas: Vec::new(),
+            reminded: None,
+        };
         let is_said = |now: &u64| {
             dates.remind(*now);
             dates.reminded == Some(*now)

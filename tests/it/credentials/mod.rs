@@ -1,5 +1,7 @@
 //! What nodes prove themselves with, and how it changes while they run.
 
+#[cfg(target_os = "linux")]
+mod algorithms;
 mod making;
 mod modes;
 mod peers;
