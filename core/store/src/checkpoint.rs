@@ -7,19 +7,15 @@
 use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::sync::Arc;
 
-use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 
 use crate::chunk;
-use crate::command::{Principal, Settings};
-use crate::epoch::Epoch;
-use crate::hash;
+use crate::command::Principal;
 use crate::history::History;
 use crate::idempotency::former::{Kept, ReplyChange};
 use crate::idempotency::{Saved, SavedRow};
-use crate::ids::{Incarnation, Key, Revision, Timestamp};
+use crate::ids::{Key, Revision, Timestamp};
 use crate::level::Level;
-use crate::lineage::Lineage;
 use crate::record::{Change, Record};
 use crate::reply::Reply;
 use crate::store::State;
@@ -406,73 +402,6 @@ impl State {
         }));
         rows
     }
-
-    fn head(&self) -> Vec<u8> {
-        let head = Head {
-            revision: self.revision,
-            now: self.now,
-            epoch: self.epoch,
-            settings: self.settings.clone(),
-            compacted: self.history.compacted(),
-            hash: self.hash().to_be_bytes().into(),
-            next_reply: self.replies.former.next,
-            token: Some(self.token).filter(|token| token.0 > 0),
-            replies_age: Some(self.replies.age).filter(|_| self.level >= Level::TWO),
-            replies_forgotten: Some(self.replies.forgotten).filter(|forgotten| forgotten.0 > 0),
-            lost: Some(self.lost.clone()).filter(|lost| !lost.is_empty()),
-            floor: Some(self.floor).filter(|floor| floor.0 > 0),
-            incarnation: self.incarnation,
-            lineage: Some(self.lineage.clone()).filter(|lineage| *lineage != Lineage::default()),
-            tombstones_since: Some(self.tombstones.since).filter(|_| self.level >= Level::SEVEN),
-        };
-        let mut bytes = vec![self.level.0];
-        minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");
-        hash::seal(&mut bytes);
-        bytes
-    }
-}
-
-/// The head row: a byte that is the level of the log, then this. Who does not know the level reads no further.
-#[derive(Encode, Decode)]
-pub(crate) struct Head {
-    #[n(0)]
-    pub revision: Revision,
-    #[n(1)]
-    pub now: Timestamp,
-    #[n(2)]
-    pub epoch: Epoch,
-    #[n(3)]
-    pub settings: Settings,
-    #[n(4)]
-    pub compacted: Revision,
-    #[n(5)]
-    pub hash: ByteArray<16>,
-    /// Number of the next reply that is remembered below level 2.
-    #[n(6)]
-    pub next_reply: u64,
-    /// The greatest fencing token ever given, since there is one a grant.
-    #[n(7)]
-    pub token: Option<Revision>,
-    /// Time as it passes for remembered replies, since that is not log time.
-    #[n(8)]
-    pub replies_age: Option<Timestamp>,
-    /// The newest time that a forgotten idempotency key carried.
-    #[n(9)]
-    pub replies_forgotten: Option<Timestamp>,
-    /// Of each restore, the revision that it was made from and the epoch that it began.
-    #[n(10)]
-    pub lost: Option<Vec<(Revision, Epoch)>>,
-    /// See [`crate::Store::floor`].
-    #[n(11)]
-    pub floor: Option<Revision>,
-    /// The incarnation, and the revision at which it was set.
-    #[n(12)]
-    pub incarnation: Option<(Incarnation, Revision)>,
-    #[n(13)]
-    pub lineage: Option<Lineage>,
-    /// The revision after which the tombstones are complete. Absent below level 7, where it is `compacted`.
-    #[n(14)]
-    pub tombstones_since: Option<Revision>,
 }
 
 /// The value of a reply row.

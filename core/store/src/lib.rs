@@ -19,6 +19,7 @@ mod expiry;
 pub mod flaw;
 pub mod gap;
 mod hash;
+mod head;
 mod history;
 mod idempotency;
 pub mod ids;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 pub use self::verify::Verifier;
 use crate::access::Policy;
-use crate::checkpoint::{Head, KeptRow, Table, split_reply_key};
+use crate::checkpoint::{KeptRow, Table, split_reply_key};
 use crate::chunk;
 use crate::claim::{self, Claims};
 use crate::command::Principal;
 use crate::hash;
+use crate::head::Head;
 use crate::history::History;
 use crate::idempotency::former::Kept;
 use crate::idempotency::{self, Replies};
