@@ -197,7 +197,6 @@ impl Policy {
         for (key, record) in keys.front(Key::new(Family::ACCESS, &[])) {
             policy.take(key, None, Some(record), keys);
         }
-        policy.tallies.index();
         policy
     }
 
@@ -209,21 +208,21 @@ impl Policy {
         record: Option<&Record>,
         keys: &Keys,
     ) {
-        if key.family() != Family::ACCESS {
+        if key.family() == Family::ACCESS {
+            self.take(key, previous, record, keys);
+        } else {
             self.tallies.replaced(key, previous, record);
-        } else if self.take(key, previous, record, keys) {
-            self.tallies.index();
         }
     }
 
-    /// A key of the family. True if the tallies are to be indexed.
-    fn take(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>, keys: &Keys) -> bool {
-        let Some((kind, name)) = Kind::of(key) else { return false };
+    /// A key of the family.
+    fn take(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>, keys: &Keys) {
+        let Some((kind, name)) = Kind::of(key) else { return };
         let value = record.map(|record| &*record.value);
         self.edition = Edition::default();
         match kind {
             Kind::Closed => self.is_closed = value.is_some(),
-            Kind::Role => return self.set_role(name, value.map(decoded), keys),
+            Kind::Role => self.set_role(name, value.map(decoded), keys),
             Kind::User => {
                 let holder = |User { roles, password }| Holder {
                     roles,
@@ -243,11 +242,10 @@ impl Policy {
                 self.set_token(key, name, value.map(decoded));
             }
         }
-        false
     }
 
-    fn set_role(&mut self, name: &str, role: Option<Role>, keys: &Keys) -> bool {
-        let counts_others = self.tallies.set(name, role.as_ref(), keys);
+    fn set_role(&mut self, name: &str, role: Option<Role>, keys: &Keys) {
+        self.tallies.set(name, role.as_ref(), keys);
         self.ruling.remove(name);
         self.ruling.extend(role.as_ref().is_some_and(Role::is_admin).then(|| name.into()));
         match role {
@@ -260,7 +258,6 @@ impl Policy {
         for rights in shared.chain(at_hand) {
             rights.take();
         }
-        counts_others
     }
 
     fn set_token(&mut self, key: &Key, name: &str, token: Option<Token>) {

@@ -8,68 +8,87 @@ use super::{Names, Role, Rule, Verb};
 use crate::ids::{Family, Key};
 use crate::mvcc::{self, Keys};
 use crate::record::Record;
+use crate::steps::step;
 
 struct Tally {
     spans: Spans,
-    bytes: u64,
+    /// Its index in [`Tallies::bytes`].
+    slot: usize,
 }
 
 #[derive(Default)]
 pub(super) struct Tallies {
-    /// In the order of the names of their roles.
-    all: Vec<(Box<str>, Tally)>,
-    /// From each key on to the next: the places of those that count it.
+    by_role: BTreeMap<Box<str>, Tally>,
+    bytes: Vec<u64>,
+    free_slots: Vec<usize>,
+    /// From each key up to the next: the slots that count it, in ascending order. Neighbours differ.
     counting: BTreeMap<Key, Vec<usize>>,
 }
 
 impl Tallies {
     pub fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.by_role.is_empty()
     }
 
     pub fn of(&self, role: &str) -> Option<u64> {
-        self.place(role).ok().map(|place| self.all[place].1.bytes)
+        self.by_role.get(role).map(|tally| self.bytes[tally.slot])
     }
 
-    fn place(&self, role: &str) -> Result<usize, usize> {
-        self.all.binary_search_by(|(name, _)| (**name).cmp(role))
-    }
-
-    /// A role is another, or gone. True if other keys are counted now: then they are to be [indexed](Self::index).
-    pub fn set(&mut self, name: &str, role: Option<&Role>, keys: &Keys) -> bool {
+    /// A role was changed or removed. Touches only the ranges of that role.
+    pub fn set(&mut self, name: &str, role: Option<&Role>, keys: &Keys) {
         let spans = role.filter(|role| role.limits.bytes.is_some()).map(|role| {
             let written = role.rules.iter().filter(|rule| rule.allows(Verb::Write));
             Spans::of(written.flat_map(Rule::spread).flat_map(stored))
         });
-        let tally = |spans| (name.into(), Tally { bytes: count(&spans, keys), spans });
-        match (self.place(name), spans) {
-            (Err(_), None) => return false,
-            (Ok(place), Some(spans)) if self.all[place].1.spans.0 == spans.0 => return false,
-            (Ok(place), Some(spans)) => self.all[place] = tally(spans),
-            (Err(place), Some(spans)) => self.all.insert(place, tally(spans)),
-            (Ok(place), None) => drop(self.all.remove(place)),
+        if self.by_role.get(name).map(|tally| &tally.spans.0) == spans.as_ref().map(|spans| &spans.0) {
+            return;
         }
-        true
+        if let Some(Tally { spans, slot }) = self.by_role.remove(name) {
+            self.update(&spans, |slots| slots.retain(|other| *other != slot));
+            self.free_slots.push(slot);
+        }
+        if let Some(spans) = spans {
+            let slot = self.free_slots.pop().unwrap_or_else(|| {
+                self.bytes.push(0);
+                self.bytes.len() - 1
+            });
+            self.bytes[slot] = count(&spans, keys);
+            self.update(&spans, |slots| slots.insert(slots.partition_point(|other| *other < slot), slot));
+            self.by_role.insert(name.into(), Tally { spans, slot });
+        }
     }
 
-    pub fn index(&mut self) {
-        let spans = || self.all.iter().map(|(_, tally)| &tally.spans.0);
-        let borders = spans().flatten().flat_map(|(start, end)| [start, end]);
-        let mut counting: BTreeMap<Key, Vec<usize>> = borders.map(|key| (key.clone(), Vec::new())).collect();
-        for (place, spans) in spans().enumerate() {
-            for (start, end) in spans {
-                counting.range_mut::<Key, _>(start..end).for_each(|(_, places)| places.push(place));
+    /// Change the slots of all keys within `spans`.
+    fn update(&mut self, spans: &Spans, change: impl Fn(&mut Vec<usize>)) {
+        for (start, end) in &spans.0 {
+            for border in [start, end] {
+                if !self.counting.contains_key(border) {
+                    self.counting.insert(border.clone(), self.before(border).to_vec());
+                }
+            }
+            for (_, slots) in self.counting.range_mut::<Key, _>(start..end) {
+                step(0);
+                change(slots);
+            }
+            for border in [start, end] {
+                if self.counting.get(border).is_some_and(|slots| slots == self.before(border)) {
+                    self.counting.remove(border);
+                }
             }
         }
-        self.counting = counting;
+    }
+
+    /// The slots of the keys just before `border`.
+    fn before(&self, border: &Key) -> &[usize] {
+        self.counting.range::<Key, _>(..border).next_back().map_or(&[], |(_, slots)| slots)
     }
 
     /// Follow a change of one key.
     pub fn replaced(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
-        let Some((_, places)) = self.counting.range::<Key, _>(..=key).next_back() else { return };
+        let Some((_, slots)) = self.counting.range::<Key, _>(..=key).next_back() else { return };
         let size = |record: Option<&Record>| record.map_or(0, |record| mvcc::size(key, record.value.len()));
-        for place in places {
-            let bytes = &mut self.all[*place].1.bytes;
+        for slot in slots {
+            let bytes = &mut self.bytes[*slot];
             *bytes = *bytes + size(record) - size(previous);
         }
     }
