@@ -113,10 +113,14 @@ impl App {
                 && !coracle_store::Principal(who.into()).is_known()
                 && self.is_closed()
         };
-        if refusal.is_some() || is_futile() {
-            self.gate.audit.refused(&entry);
-        } else {
+        if refusal.is_none() && !is_futile() {
             self.gate.audit.note(&entry);
+        } else if self.gate.audit.refused(&entry) {
+            let app = self.clone();
+            world::spawn(async move {
+                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+                app.gate.audit.write_counts(coracle_api::Instant::from_unix_ms(world::wall().0));
+            });
         }
     }
 }

@@ -3,6 +3,8 @@
 //! One thread appends to the file, and opens it anew each time: whoever rotates it only has to rename it. Without a file
 //! the lines go to the node's log. Nobody waits for either; what is left out is counted, and the next line says so.
 
+mod shares;
+
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::net::IpAddr;
@@ -10,15 +12,16 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use coracle_api::Instant;
 use coracle_api::auth::is_misplaced;
 use serde::Serialize;
 
-/// Refusals that are written in one second: strangers shall not fill the disk.
-pub const REFUSALS_A_SECOND: u32 = 100;
+use shares::{Folded, Shares, Verdict};
+pub use shares::{SHARE, SOURCES};
+
 /// Lines that wait for the disk.
 const WAITING: usize = 4_096;
 const TEXT_CHARS: usize = 1_000;
@@ -44,6 +47,8 @@ struct Line<'a> {
     #[serde(flatten)]
     entry: &'a Entry<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<u64>,
 }
 
@@ -56,8 +61,7 @@ enum Job {
 #[derive(Default)]
 pub struct Audit {
     file: OnceLock<File>,
-    /// A second, and the refusals written in it.
-    refusals: Mutex<(u64, u32)>,
+    shares: Mutex<Shares>,
     left_out: AtomicU64,
     told: AtomicU64,
 }
@@ -87,26 +91,48 @@ impl Audit {
         self.file.get_or_init(|| file);
     }
 
-    /// Somebody was turned away.
-    pub fn refused(&self, entry: &Entry<'_>) {
-        let second = entry.time.unix_ms() / 1000;
-        let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
-        *refusals = (second, if refusals.0 == second { refusals.1.saturating_add(1) } else { 1 });
-        if refusals.1 > REFUSALS_A_SECOND {
-            self.left_out.fetch_add(1, Relaxed);
-            return;
+    /// Record a rejected request. If this returns true, call [`Self::write_counts`] in a second.
+    #[must_use]
+    pub fn refused(&self, entry: &Entry<'_>) -> bool {
+        let mut shares = self.shares();
+        let (folded, verdict) = (shares.advance(entry.time), shares.add(entry));
+        drop(shares);
+        self.write_folded(&folded);
+        match verdict {
+            Verdict::Write => self.note(entry),
+            Verdict::Fold { is_first } => return is_first,
+            Verdict::LeaveOut => drop(self.left_out.fetch_add(1, Relaxed)),
         }
-        drop(refusals);
-        self.note(entry);
+        false
+    }
+
+    /// Write the counts of the rejections that were folded before the second of `now`.
+    pub fn write_counts(&self, now: Instant) {
+        let folded = self.shares().advance(now);
+        self.write_folded(&folded);
+    }
+
+    fn write_folded(&self, folded: &[Folded]) {
+        for it in folded {
+            self.write(&it.entry(), Some(it.count));
+        }
+    }
+
+    fn shares(&self) -> MutexGuard<'_, Shares> {
+        self.shares.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Somebody has administered.
     pub fn note(&self, entry: &Entry<'_>) {
+        self.write(entry, None);
+    }
+
+    fn write(&self, entry: &Entry<'_>, count: Option<u64>) {
         let entry = &Entry { who: &short(entry.who), what: &short(entry.what), ..*entry };
         let all = self.left_out();
         let untold = all.saturating_sub(self.told.fetch_max(all, Relaxed));
         let line = escaped(
-            &serde_json::to_string(&Line { entry, left_out: (untold > 0).then_some(untold) })
+            &serde_json::to_string(&Line { entry, count, left_out: (untold > 0).then_some(untold) })
                 .unwrap_or_default(),
         );
         let line = without_tokens(&line);
@@ -115,7 +141,7 @@ impl Audit {
             Some(file) if file.jobs.try_send(Job::Write(line + "\n")).is_ok() => {}
             Some(_) => {
                 self.told.fetch_sub(untold, Relaxed);
-                self.left_out.fetch_add(1, Relaxed);
+                self.left_out.fetch_add(count.unwrap_or(1), Relaxed);
             }
         }
     }
@@ -128,6 +154,8 @@ impl Audit {
 
     /// Wait until all so far is written, but not for a disk that stands still.
     pub fn flush(&self) {
+        let folded = self.shares().take_folded();
+        self.write_folded(&folded);
         let (confirm, confirmed) = sync_channel(1);
         if self.file.get().is_some_and(|file| file.jobs.try_send(Job::Confirm(confirm)).is_ok()) {
             let _ = confirmed.recv_timeout(Duration::from_millis(300));

@@ -68,21 +68,50 @@ async fn has_refusals_and_what_administers_and_no_secret() {
 }
 
 #[test]
-fn a_flood_of_refusals_is_counted_and_keeps_nothing_else_out() {
-    use coracle_host::audit::{Audit, Entry, File, REFUSALS_A_SECOND};
+fn a_flood_from_many_addresses_is_counted_and_keeps_nothing_else_out() {
+    use coracle_host::audit::{Audit, Entry, File, SOURCES};
     let folder = tempfile::tempdir().unwrap();
     let (audit, path) = (Audit::default(), folder.path().join("audit"));
     audit.write_to(File::open(&path).unwrap());
-    let (time, what) = (coracle_api::Instant::from_unix_ms(0), "x".repeat(60_000));
-    let entry = Entry { time, who: "", from: None, what: &what, detail: "", outcome: "refused", revision: 0 };
-    (0..REFUSALS_A_SECOND + 7).for_each(|_| audit.refused(&entry));
-    audit.note(&Entry { what: "", outcome: "done", ..entry });
-    let written = tokio::runtime::Runtime::new().unwrap().block_on(lines(&path, 101));
-    assert_eq!(
-        json!([written.len(), written[100]["outcome"], written[100]["left_out"]]),
-        json!([101, "done", 7])
-    );
-    assert!(std::fs::metadata(&path).unwrap().len() < 200_000);
+    let (time, long) = (coracle_api::Instant::from_unix_ms(0), "x".repeat(2_000));
+    let entry = Entry { time, who: "", from: None, what: "", detail: "", outcome: "refused", revision: 0 };
+    for address in 0..u32::try_from(SOURCES).unwrap() + 7 {
+        let from = Some(std::net::Ipv4Addr::from(address).into());
+        for request in 0..20 {
+            let _ = audit.refused(&Entry { from, what: &format!("{request}{long}"), ..entry });
+        }
+    }
+    audit.write_counts(coracle_api::Instant::from_unix_ms(1_000));
+    audit.note(&Entry { outcome: "done", ..entry });
+    let written = tokio::runtime::Runtime::new().unwrap().block_on(lines(&path, 501));
+    let sum = |field, default| written.iter().map(|it| it[field].as_u64().unwrap_or(default)).sum::<u64>();
+    assert_eq!((written.len(), &written[500]["outcome"]), (501, &json!("done")));
+    assert_eq!((sum("count", 1), sum("left_out", 0)), (20 * SOURCES as u64 + 1, 20 * 7));
+    assert!(std::fs::metadata(&path).unwrap().len() < 600_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_loop_is_folded_into_counts_and_hides_no_other_client() {
+    const RETRIES: usize = 600;
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit");
+    let (running, admin) = closed_with(|config| config.audit_log = Some(path.clone())).await;
+    let team = admin.with("team", &[]).await;
+    let mut looping = crate::client::Client::connect(running.address).await;
+    for retry in 1..=RETRIES {
+        assert_eq!(looping.get("/v1/kv/loop").await.status, 401);
+        if retry.is_multiple_of(RETRIES / 5) {
+            team.gets("permission_denied", "GET /v1/kv/probe", "").await;
+        }
+    }
+    let counts = async |what: &str| -> Vec<u64> {
+        let all = lines(&path, 1).await.into_iter().filter(|line| line["what"] == what);
+        all.map(|line| line["count"].as_u64().unwrap_or(1)).collect()
+    };
+    let is_complete = async || counts("GET /v1/kv/loop").await.iter().sum::<u64>() == RETRIES as u64;
+    eventually("every retry is counted", is_complete).await;
+    assert!(counts("GET /v1/kv/loop").await.len() < RETRIES);
+    eventually("every probe has a line", async || counts("GET /v1/kv/probe").await == [1; 5]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

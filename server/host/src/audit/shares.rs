@@ -1,0 +1,113 @@
+//! Fair shares of the audit log for rejected requests, so that one client in a retry loop cannot hide the others.
+//!
+//! A source is a principal at one address. In each second, its first rejection always gets a line. Further ones get lines
+//! up to [`SHARE`], while [`SHARED_LINES`] last. The rest is folded: counted, and written as one line per distinct request
+//! when the second is over.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use coracle_api::Instant;
+
+use super::{Entry, short};
+
+/// Rejections of one source that get a line of their own, per second.
+pub const SHARE: u32 = 10;
+/// Sources per second. Rejections of further sources are left out.
+pub const SOURCES: usize = 200;
+/// Lines per second for all sources together, in addition to the first line and the first count of each.
+const SHARED_LINES: u32 = 100;
+/// Distinct requests of one source that are counted separately, per second.
+const COUNTS: usize = 4;
+/// The `what` of a count that includes different requests.
+const VARIOUS: &str = "(various requests)";
+
+/// What to do with a rejection.
+pub enum Verdict {
+    Write,
+    /// `is_first`: nothing else was waiting to be written.
+    Fold {
+        is_first: bool,
+    },
+    LeaveOut,
+}
+
+/// The rejections of the current second.
+#[derive(Default)]
+pub struct Shares {
+    second: u64,
+    shared_lines: u32,
+    sources: BTreeMap<(String, Option<IpAddr>), Source>,
+    has_folded: bool,
+}
+
+#[derive(Default)]
+struct Source {
+    lines: u32,
+    folded: Vec<Folded>,
+}
+
+/// The first of `count` rejections.
+pub struct Folded {
+    time: Instant,
+    who: String,
+    from: Option<IpAddr>,
+    what: String,
+    detail: String,
+    outcome: String,
+    revision: u64,
+    pub count: u64,
+}
+
+impl Folded {
+    pub fn entry(&self) -> Entry<'_> {
+        let Self { time, who, from, what, detail, outcome, revision, .. } = self;
+        Entry { time: *time, who, from: *from, what, detail, outcome, revision: *revision }
+    }
+}
+
+impl Shares {
+    /// Begin another second, if `time` is in one. Returns the counts of the previous second.
+    pub fn advance(&mut self, time: Instant) -> Vec<Folded> {
+        let second = time.unix_ms() / 1000;
+        // Requests of two threads may arrive out of order.
+        if second == self.second || second + 1 == self.second {
+            return Vec::new();
+        }
+        let folded = self.take_folded();
+        *self = Self { second, ..Self::default() };
+        folded
+    }
+
+    pub fn take_folded(&mut self) -> Vec<Folded> {
+        self.has_folded = false;
+        self.sources.values_mut().flat_map(|source| std::mem::take(&mut source.folded)).collect()
+    }
+
+    pub fn add(&mut self, entry: &Entry<'_>) -> Verdict {
+        let key = (short(entry.who), entry.from);
+        if self.sources.len() >= SOURCES && !self.sources.contains_key(&key) {
+            return Verdict::LeaveOut;
+        }
+        let source = self.sources.entry(key).or_default();
+        let has_spare = self.shared_lines < SHARED_LINES;
+        if source.lines == 0 || (source.lines < SHARE && has_spare) {
+            self.shared_lines += u32::from(source.lines > 0);
+            source.lines += 1;
+            return Verdict::Write;
+        }
+        let (what, counts) = (short(entry.what), source.folded.len());
+        if let Some(same) = source.folded.iter_mut().find(|it| it.what == what && it.outcome == entry.outcome)
+        {
+            same.count += 1;
+        } else if let Some(last) = source.folded.last_mut().filter(|_| counts == COUNTS || !has_spare) {
+            (last.what, last.detail, last.count) = (VARIOUS.to_owned(), String::new(), last.count + 1);
+        } else {
+            self.shared_lines += u32::from(counts > 0);
+            let Entry { time, who, from, detail, outcome, revision, .. } = *entry;
+            let (who, detail, outcome) = (short(who), short(detail), outcome.to_owned());
+            source.folded.push(Folded { time, who, from, what, detail, outcome, revision, count: 1 });
+        }
+        Verdict::Fold { is_first: !std::mem::replace(&mut self.has_folded, true) }
+    }
+}
