@@ -158,6 +158,14 @@ pub(crate) fn is_over(view: View<'_>, key: &Key) -> bool {
     })
 }
 
+/// If `key` is a party that still waits: the name of its barrier.
+pub(crate) fn awaited(view: View<'_>, key: &Key) -> Option<String> {
+    let (name, [room::MEMBER, ..]) = names::split(key.name())? else { return None };
+    let (record, state) = (view.get(key)?, Room::new(&name).state(view));
+    let entrant: state::Entrant = room::decoded(record);
+    (!is_over(view, key) && entrant.inside.is_none() && !state.is_entering(&entrant)).then_some(name)
+}
+
 /// The key of one that came: it changes whenever there is something to tell it.
 #[must_use]
 pub fn arrival(name: &str, id: &str) -> Key {

@@ -33,7 +33,7 @@ pub mod v2;
 
 use std::sync::Arc;
 
-use coracle_store::access::{Judge, Need};
+use coracle_store::access::{Judge, Names, Need};
 use coracle_store::command::{Comparison, Condition as StoreCondition};
 use coracle_store::{
     Cause, Event, Family, Key, Principal, Record, Refusal as StoreRefusal, Revision, Selection, SessionId,
@@ -132,6 +132,7 @@ macro_rules! recipes {
                 Family::KV => "kv",
                 Family::SESSION => "sessions",
                 Family::ACCESS => "auth",
+                Family::WAITERS => "waiters",
                 Family::CLUSTER => "cluster",
                 rights::SUBSCRIPTIONS => "subscriptions",
                 timer::FAMILY => "timers",
@@ -317,6 +318,10 @@ impl coracle_store::Program for Recipes {
 
     fn holding(&self, key: &Key) -> Need {
         rights::holding(key)
+    }
+
+    fn awaited(&self, view: View<'_>, key: &Key) -> Option<Vec<Names>> {
+        rights::awaited(view, key)
     }
 
     fn check(&self, view: View<'_>, condition: &[u8]) -> Result<(), StoreRefusal> {

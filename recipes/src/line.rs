@@ -99,6 +99,13 @@ impl<T: Terms> Line<T> {
         Some((Self { prefix, terms: PhantomData }, name, part))
     }
 
+    /// If `key` is a position in a wait queue: the names of the objects that it waits for.
+    pub fn awaited(view: View<'_>, key: &Key) -> Option<Vec<Box<str>>> {
+        let (_, name, Part::Wait) = Self::of(key)? else { return None };
+        let Waiter::<T> { together, .. } = decoded(&view.get(key)?.value);
+        Some(if together.is_empty() { vec![name.into()] } else { together })
+    }
+
     /// What all its keys begin with, family byte first.
     pub fn prefix(&self) -> &[u8] {
         self.prefix.as_bytes()
@@ -341,7 +348,8 @@ impl<T: Terms> Line<T> {
         // Two arrivals of one entry have one revision.
         let (arrival, number) = (txn.revision().0.to_be_bytes(), u64::from(txn.number()).to_be_bytes());
         let key = self.part(WAIT).within(&[&[rank], &arrival, &number]);
-        txn.put(key, row(waiter), ContentType::Binary, Some(waiter.session));
+        txn.put(key.clone(), row(waiter), ContentType::Binary, Some(waiter.session));
+        txn.record_waiter(&key);
     }
 
     /// Take a waiter out of the line.

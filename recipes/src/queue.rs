@@ -277,6 +277,11 @@ pub(crate) fn is_over(view: View<'_>, key: &Key) -> bool {
     Keys::life_of(key) != Keys::of_queue(view, &name).life
 }
 
+/// If `key` is a waiting receiver: the name of its queue.
+pub(crate) fn awaited(key: &Key) -> Option<String> {
+    Keys::of(key).filter(|(_, part)| *part == Part::Waiter).map(|(name, _)| name)
+}
+
 pub(crate) fn selection(name: &str) -> Selection {
     Selection::Prefix(Keys::new(name).prefix().as_bytes().to_vec())
 }

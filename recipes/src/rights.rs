@@ -5,6 +5,7 @@
 use coracle_store::access::{Judge, Names, Need, Use, Verb};
 use coracle_store::{Attach, Family, Key, Principal, Refusal as StoreRefusal, SessionId, View};
 
+use crate::line::Line;
 use crate::queue::barrier::{Act, Authority};
 use crate::{
     Condition, Named, Operation, Refusal, barrier, counter, election, fence, group, latch, lock, names,
@@ -43,6 +44,19 @@ pub(crate) fn holding(key: &Key) -> Need {
     let Some((name, _)) = names::split(key.name()) else { return Need::everything() };
     let verb = if key.family() == topic::FAMILY { Verb::Read } else { Verb::Write };
     verb.on(object(key.family(), &name))
+}
+
+/// If `key` is a position in a wait queue: the objects that it waits for.
+pub(crate) fn awaited(view: View<'_>, key: &Key) -> Option<Vec<Names>> {
+    let names = match key.family() {
+        lock::FAMILY => Line::<lock::Mode>::awaited(view, key)?,
+        semaphore::FAMILY => Line::<semaphore::Permits>::awaited(view, key)?,
+        election::FAMILY => Line::<election::Candidacy>::awaited(view, key)?,
+        queue::FAMILY => vec![queue::awaited(key)?.into()],
+        barrier::FAMILY => vec![barrier::awaited(view, key)?.into()],
+        _ => return None,
+    };
+    Some(names.iter().map(|name| object(key.family(), name)).collect())
 }
 
 /// The same refusal without what its caller may not read.

@@ -4,12 +4,14 @@
 //! ([`Judge`]), and readers ask the same [`Rights`] where they look. No secret is here: only hashes enter the log.
 
 mod change;
+mod evict;
 mod judge;
 mod policy;
 mod rights;
 mod rule;
 mod self_service;
 mod tally;
+mod waits;
 
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
@@ -24,6 +26,7 @@ pub use policy::{Bearer, Edition, NEVER, Policy};
 pub use rights::Rights;
 pub use rule::{Names, Need, Privilege, Rule, Verb, Verbs};
 pub use self_service::{OWN_TOKENS, own_token_name};
+pub(crate) use waits::Waits;
 
 /// What is kept of a token: its SHA-256.
 pub type Digest = ByteArray<32>;
@@ -120,7 +123,7 @@ impl Token {
 pub const WEEK: Millis = Millis(7 * 86_400_000);
 
 /// What has proven a principal, other than a certificate. What is asked by it is refused once it has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Basis {
     #[n(0)]
     Token(#[n(0)] Digest),

@@ -23,6 +23,15 @@ impl Store {
         let before = state.now;
         state.now = state.now.max(time);
         state.replies.pass(state.level, before, state.now, state.settings.quota_bytes);
+        // Normally an `Advance` entry gets here first. Any other entry must not grant to an expired token either, so this
+        // is a revision of its own that stays if the command is refused.
+        if state.next_waiter_expiry().is_some_and(|at| at <= state.now) {
+            state.trace = None;
+            let _ = change(state, &**program, &Principal::cluster(), None, |entry| {
+                entry.evict_expired();
+                Ok(Outcome::None)
+            });
+        }
         let revision = state.revision;
         let refused = |refusal| Reply { revision, replayed: false, result: Err(refusal) };
         let Ok((Command { principal, idempotency, mut guards, action }, trace)) =
@@ -31,6 +40,7 @@ impl Store {
             return refused(Refusal::Malformed);
         };
         state.trace = trace;
+        state.basis = if let Action::Proven(basis, _) = &action { Some(*basis) } else { None };
         let action = match judged(state, &**program, &principal, &mut guards, action) {
             Ok(action) => action,
             Err(refusal) => return refused(refusal),
@@ -104,15 +114,19 @@ fn run(
         Action::Claim(claiming) if state.level >= Level::THREE => {
             let spared =
                 matches!(claiming.step, Step::Withdraw | Step::Abandon).then_some(claiming.asker.claim);
+            let is_recorded = claiming.step == Step::Ask && who.is_known();
+            let requested = if is_recorded { claiming.stakes.clone() } else { Vec::new() };
             claim::take_step(state, program, *claiming, |state, operation| {
-                change(state, program, who, Action::One(operation), spared)
+                change(state, program, who, spared, |entry| {
+                    entry.operate(operation).inspect(|_| entry.record_claim(&requested))
+                })
             })
         }
         Action::BeginEpoch(epoch) if state.level >= Level::SEVEN => {
             restore::begin_pending(state, program, epoch);
             Ok(Outcome::None)
         }
-        action => change(state, program, who, action, None),
+        action => change(state, program, who, None, |entry| entry.act(action)),
     }
 }
 
@@ -121,12 +135,12 @@ pub(crate) fn change(
     state: &mut State,
     program: &dyn Program,
     who: &Principal,
-    action: Action,
     spared: Option<ClaimId>,
+    act: impl FnOnce(&mut Entry<'_>) -> Result<Outcome, Refusal>,
 ) -> Result<Outcome, Refusal> {
     let (before, kept) = (state.revision, state.history.bytes());
     let mut entry = Entry { txn: Txn::begin(state, who), program, who, removable: None };
-    let result = entry.act(action);
+    let result = act(&mut entry);
     match &result {
         Ok(_) => entry.txn.commit(),
         Err(_) => entry.txn.roll_back(),
@@ -181,7 +195,11 @@ impl Entry<'_> {
                 Ok(Outcome::None)
             }
             Action::Raise(level) => {
-                self.txn.state.level = self.txn.state.level.max(level);
+                let before = self.txn.state.level;
+                self.txn.state.level = before.max(level);
+                if before < Level::SEVEN {
+                    self.record_earlier_waiters();
+                }
                 Ok(Outcome::None)
             }
             Action::Etcd(ask) if self.txn.state.level >= Level::FIVE => self.ask(ask),
@@ -190,6 +208,7 @@ impl Entry<'_> {
                     && changes.iter().all(|change| self.txn.state.level >= change.level()) =>
             {
                 self.txn.change_access(self.who, changes)?;
+                self.evict_revoked();
                 Ok(Outcome::None)
             }
             Action::SetIncarnation(incarnation) if self.txn.state.level >= Level::SEVEN => {

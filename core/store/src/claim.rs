@@ -27,7 +27,7 @@ use crate::command::Operation;
 use crate::ids::{Key, SessionId};
 use crate::session;
 
-pub(crate) use steps::{end_stakes, take_step};
+pub(crate) use steps::{end_stakes, forget_stake, take_step};
 pub(crate) use table::{Claims, is_ours};
 
 /// The caller's name for one claim, hashed.

@@ -107,6 +107,8 @@ impl Family {
     pub const ACCESS: Family = Family(b'u');
     /// Only in rules: settings, history and figures.
     pub const CLUSTER: Family = Family(b'z');
+    /// Who requested each position in a wait queue. Not a letter, so that no rule reaches it.
+    pub const WAITERS: Family = Family(b'~');
     /// Only in rules: each family.
     pub const ANY: Family = Family(b'*');
 }

@@ -170,6 +170,7 @@ impl Loader {
                 return Err(misfit(Table::Keys, "a session that does not decode"));
             }
             state.sessions.replaced(key, None, Some(record));
+            state.waits.replaced(key, None, Some(record));
         }
         state.policy = Policy::of(&state.keys);
         for chunk in self.chunks {

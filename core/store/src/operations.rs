@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use minicbor::bytes::ByteVec;
 
+use crate::access::Judge;
 use crate::apply::{Entry, answer};
 use crate::command::{Append, Delete, DeleteRange, OpenSession, Operation, Precondition, Put, UpdateSession};
 use crate::etcd::Ask;
@@ -110,6 +111,10 @@ impl Entry<'_> {
         bounded("meta", meta.as_ref().map_or(0, |meta| meta.len()), 0..=META_BYTES)?;
         let session = self.txn.view().session(id).ok_or(Refusal::SessionExpired(id))?;
         let mut session = Session::clone(&session);
+        let rights = self.txn.state.policy.rights(self.who, self.txn.now());
+        if rights.is_some_and(|it| Judge::new(self.txn.view(), self.program, self.who, it).adopts(&session)) {
+            session.owner = self.who.clone();
+        }
         session.generation += 1;
         // Whoever speaks is alive; and moves, if what is said is new.
         session.suspect = None;

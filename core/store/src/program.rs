@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::access::{Judge, Need};
+use crate::access::{Judge, Names, Need};
 use crate::command::Principal;
 use crate::ids::{Key, Timestamp};
 use crate::record::{Cause, Record};
@@ -49,6 +49,13 @@ pub trait Program: Send + Sync + 'static {
     fn holding(&self, key: &Key) -> Need {
         let _ = key;
         Need::everything()
+    }
+
+    /// If `key` is a position in a wait queue: the objects that it waits for. Its requester needs `read` and `write` on all
+    /// of them, see [`Txn::record_waiter`]. Otherwise the store deletes the key and calls [`Program::released`].
+    fn awaited(&self, view: View<'_>, key: &Key) -> Option<Vec<Names>> {
+        let _ = (view, key);
+        None
     }
 
     /// Sessions ended in this entry, and the store has removed all their keys in the program's families, of all of

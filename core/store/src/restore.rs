@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::apply::{Entry, change};
 use crate::claim;
-use crate::command::{Action, OnExpire, Operation, Principal};
+use crate::command::{OnExpire, Operation, Principal};
 use crate::epoch::Epoch;
 use crate::ids::{Family, Key, Millis, SessionId};
 use crate::level::Level;
@@ -48,7 +48,7 @@ impl Store {
         self.state.next_epoch()
     }
 
-    /// Make this the state of a new cluster, by the newest rules. Nothing else changes until [`Action::BeginEpoch`], which
+    /// Make this the state of a new cluster, by the newest rules. Nothing else changes until [`crate::Action::BeginEpoch`], which
     /// also applies `operations`. A source that had not begun its own epoch keeps its operations, after these.
     pub fn prepare_restore(
         &mut self,
@@ -64,7 +64,7 @@ impl Store {
         state.incarnation = None;
     }
 
-    /// Do what [`Action::BeginEpoch`] does, and return what has ended and the result of each operation.
+    /// Do what [`crate::Action::BeginEpoch`] does, and return what has ended and the result of each operation.
     pub fn begin_epoch(&mut self, epoch: Epoch) -> (Ended, Vec<Reply>) {
         begin_pending(&mut self.state, &*self.program, epoch)
     }
@@ -100,7 +100,7 @@ pub(crate) fn begin_pending(state: &mut State, program: &dyn Program, epoch: Epo
     claim::end_stakes(state, program, None);
     state.compact(state.revision);
     let apply = |operation| {
-        let result = change(state, program, &who, Action::One(operation), None);
+        let result = change(state, program, &who, None, |entry| entry.operate(operation));
         Reply { revision: state.revision, replayed: false, result }
     };
     (ended, operations.into_iter().map(apply).collect())

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::access::Policy;
+use crate::access::{Basis, Policy, Waits};
 use crate::checkpoint::{Delta, Row, Unsaved};
 use crate::claim::Claims;
 use crate::command::{Action, Idempotency, Principal, Settings};
@@ -45,6 +45,7 @@ pub struct State {
     pub(crate) keys: Keys,
     pub(crate) sessions: Sessions,
     pub(crate) policy: Policy,
+    pub(crate) waits: Waits,
     pub(crate) history: History,
     pub(crate) tombstones: Tombstones,
     pub(crate) replies: Replies,
@@ -57,6 +58,8 @@ pub struct State {
     pub(crate) scratch: Vec<Event>,
     /// Of the entry that is being applied, only there for its change.
     pub(crate) trace: Option<Trace>,
+    /// The token or password of the entry that is being applied, for [`crate::Txn::record_waiter`].
+    pub(crate) basis: Option<Basis>,
 }
 
 impl State {
@@ -64,6 +67,7 @@ impl State {
     pub(crate) fn replace(&mut self, key: &Key, record: Option<&Arc<Record>>) -> Option<Arc<Record>> {
         let previous = self.keys.replace(key, record);
         self.sessions.replaced(key, previous.as_deref(), record.map(|record| &**record));
+        self.waits.replaced(key, previous.as_deref(), record.map(|record| &**record));
         self.policy.replaced(key, previous.as_deref(), record.map(|record| &**record), &self.keys);
         previous
     }
@@ -72,6 +76,7 @@ impl State {
     pub(crate) fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> Written {
         let written = self.keys.write(key, make);
         self.sessions.replaced(&written.key, written.previous.as_deref(), Some(&written.record));
+        self.waits.replaced(&written.key, written.previous.as_deref(), Some(&written.record));
         self.policy.replaced(&written.key, written.previous.as_deref(), Some(&written.record), &self.keys);
         written
     }
@@ -158,12 +163,12 @@ impl Store {
         self.program.drains(operation)
     }
 
-    /// When log time has something to do, by an [`crate::Action::Advance`]: a session stalls, or the program wants it
-    /// ([`Program::due`]).
+    /// When log time has something to do, by an [`crate::Action::Advance`]: a session stalls, the token of a waiter
+    /// expires, or the program wants it ([`Program::due`]).
     #[must_use]
     pub fn due(&self) -> Option<Timestamp> {
         let stall = self.state.sessions.next_stall().map(|(at, _)| at);
-        stall.into_iter().chain(self.program.due(self.view())).min()
+        stall.into_iter().chain(self.state.next_waiter_expiry()).chain(self.program.due(self.view())).min()
     }
 
     #[must_use]

@@ -186,7 +186,7 @@ fn stored_session<'a>(record: &Arc<Record>) -> Cow<'a, Arc<Session>> {
 /// Writes go straight into the state and leave an event that says how to take them back.
 pub struct Txn<'a> {
     pub(crate) state: &'a mut State,
-    who: &'a Principal,
+    pub(crate) who: &'a Principal,
     /// In order of first touch; one an entry and key. One without either record is a key that came and went.
     events: Vec<Event>,
     /// Positions of the first `index.len()` events, once there are many.
@@ -289,6 +289,7 @@ impl<'a> Txn<'a> {
         let previous = self.state.replace(key, None)?;
         self.left(previous.session, None);
         self.record(key.clone(), Some(previous.clone()), None, cause);
+        self.forget_waiter(key);
         Some(previous)
     }
     /// Resolve a request's choice of session to a living session (`None` for no session); opens private ones.

@@ -214,6 +214,7 @@ impl Room {
             return Outcome::Passed(Passed { id: id.into(), session, generation, index });
         }
         self.write(txn, id, session, &entrant);
+        txn.record_waiter(&self.member(id));
         let index = Value::from(id.as_bytes());
         txn.put(self.place_key(entrant.arrival), index, ContentType::Binary, None);
         if let (1, Some(timeout), Kind::Cyclic) = (state.waiting, config.timeout, config.kind) {

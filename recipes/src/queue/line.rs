@@ -125,6 +125,7 @@ impl Desk<'_, '_> {
             receive::give_back(self, ticket, &parcel);
             let waiter = encoded(&parcel.waiter);
             self.txn.put(self.keys.waiter(ticket), waiter, ContentType::Binary, Some(session));
+            self.txn.record_owner_as_waiter(&self.keys.waiter(ticket));
             self.head.waiting += 1;
         }
     }

@@ -94,6 +94,7 @@ fn join(desk: &mut Desk<'_, '_>, terms: Terms, session: SessionId) -> Result<Tic
     let ticket = Ticket { revision: desk.txn.revision(), number: desk.txn.number() };
     let waiter = Waiter { session, terms, since: desk.txn.now() };
     desk.txn.put(desk.keys.waiter(ticket), encoded(&waiter), ContentType::Binary, Some(session));
+    desk.txn.record_waiter(&desk.keys.waiter(ticket));
     desk.head.waiting += 1;
     Ok(ticket)
 }

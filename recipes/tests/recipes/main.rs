@@ -33,6 +33,7 @@ mod queue_large;
 mod queue_list;
 mod queue_model;
 mod queue_words;
+mod revocation;
 #[path = "../../../core/store/tests/store/runs.rs"]
 mod runs;
 mod script;

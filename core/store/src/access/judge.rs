@@ -7,6 +7,7 @@ use super::{Change, Denial, Names, Need, Rights, Verb};
 use crate::command::{Action, Attach, Condition, Operation, Precondition, Principal};
 use crate::etcd::{self, Ask, FIRST, Keys, Step};
 use crate::ids::{Family, Key, SessionId};
+use crate::level::Level;
 use crate::program::Program;
 use crate::reply::Refusal;
 use crate::session::Session;
@@ -67,8 +68,9 @@ impl Judge<'_> {
         self.view.session(id).map_or(Ok(()), |session| self.uses(&session, how))
     }
 
-    /// A session is its owner's, and theirs who have a rule for it. One from before the cluster was closed has no owner:
-    /// it is theirs who may have all that it holds.
+    /// A session can be used by its owner, and by principals that have a rule for it. A session from before authentication
+    /// was enabled has no owner until it is [adopted](Self::adopts). Any principal that may have all that it holds can use
+    /// it. While it holds nothing, only its ID protects it, so it cannot be listed, read or closed without a rule.
     pub fn uses(self, session: &Session, how: Use) -> Verdict {
         let is_own = session.owner == *self.who;
         if self.rights.is_admin() || (is_own && how != Use::Renew) {
@@ -82,11 +84,27 @@ impl Judge<'_> {
             Use::Claim | Use::Renew => Verb::Write,
             Use::Close => Verb::Break,
         };
-        let has_rule =
-            self.rights.allow(&verb.on(Names::One(Key::new(Family::SESSION, session.owner.0.as_bytes()))));
+        let has_rule = self.has_rule(verb, session);
+        let is_hidden = || {
+            matches!(how, Use::Look | Use::Close)
+                && self.view.level() >= Level::SEVEN
+                && self.view.attached(session.id).next().is_none()
+        };
+        let is_shared = !session.owner.is_known() && !is_hidden();
         let may = (has_rule && how == Use::Close)
-            || ((has_rule || !session.owner.is_known()) && self.holds(session.id, how == Use::Look).is_ok());
+            || ((has_rule || is_shared) && self.holds(session.id, how == Use::Look).is_ok());
         if may { Ok(()) } else { Err(Refusal::SessionExpired(session.id)) }
+    }
+
+    /// Whether a logged renewal makes this principal the session's owner. One that may use the session by a rule, such as
+    /// an administrator, renews it for another client and does not take it over.
+    #[must_use]
+    pub fn adopts(self, session: &Session) -> bool {
+        !session.owner.is_known() && self.view.level() >= Level::SEVEN && !self.has_rule(Verb::Write, session)
+    }
+
+    fn has_rule(self, verb: Verb, session: &Session) -> bool {
+        self.rights.allow(&verb.on(Names::One(Key::new(Family::SESSION, session.owner.0.as_bytes()))))
     }
 
     /// Whether all that hangs on a session may be held, or only be seen.

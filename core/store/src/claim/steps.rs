@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{Asker, ClaimId, Claiming, Stake, Step};
 use crate::command::{Action, Idempotency, Operation, Principal};
 use crate::flaw::Flaw;
-use crate::ids::Family;
+use crate::ids::{Family, Key, SessionId};
 use crate::limits::CLAIMS;
 use crate::program::Program;
 use crate::record::Record;
@@ -143,6 +143,15 @@ pub(crate) fn end_stakes(state: &mut State, program: &dyn Program, spared: Optio
     }
 }
 
+/// The store has removed `key`. If that was the last key of a stake, its claims may be made again under the same names.
+pub(crate) fn forget_stake(state: &mut State, program: &dyn Program, session: Option<SessionId>, key: &Key) {
+    if let Some(stake) = state.claims.stake_of(session, key)
+        && !stake.is_there(View::of(state), program)
+    {
+        state.claims.remove(&stake);
+    }
+}
+
 fn end_stake(state: &mut State, stake: &Stake, spared: Option<ClaimId>) {
     for asker in state.claims.remove(stake) {
         if Some(asker.claim) != spared {
@@ -175,6 +184,19 @@ fn remembered_as(stake: &Stake, claim: ClaimId) -> Option<(Principal, Idempotenc
 }
 
 impl Stake {
+    /// The keys that it has now.
+    pub(crate) fn keys<'a>(&'a self, view: View<'a>) -> Vec<&'a Key> {
+        match self.session {
+            Some(session) if self.is_prefix => view.attached_under(session, self.key.as_bytes()).collect(),
+            session => view
+                .get(&self.key)
+                .filter(|it| it.session == session)
+                .map(|_| &self.key)
+                .into_iter()
+                .collect(),
+        }
+    }
+
     fn is_there(&self, view: View<'_>, program: &dyn Program) -> bool {
         let counts = |key| !program.is_over(view, key);
         match self.session {

@@ -29,6 +29,10 @@ impl Claims {
         self.rows.is_empty()
     }
 
+    pub fn stakes(&self) -> impl Iterator<Item = &Stake> {
+        self.rows.keys()
+    }
+
     pub fn askers(&self, stake: &Stake) -> &[Asker] {
         self.rows.get(stake).map_or(&[], |row| &row.askers)
     }

@@ -2,10 +2,12 @@
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use coracle_raft::world;
 use coracle_store::access::{Basis, Denial, Edition, NEVER, Need, Rights, Use};
-use coracle_store::{Principal, Refusal, Session, SessionId, Store, Timestamp, session};
+use coracle_store::command::UpdateSession;
+use coracle_store::{Operation, Principal, Refusal, Session, SessionId, Store, Timestamp, session};
 use tokio::time::Instant;
 
 use super::dry_run::Trial;
@@ -13,6 +15,9 @@ use super::meter::Place;
 use super::{Sight, denied, stranger};
 use crate::refusal::refused;
 use crate::{App, Caller, Fault};
+
+/// How long a renewal waits for the log to record a new owner. Well below the shortest TTL.
+const ADOPTION_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// See the module. Clones are the same pass.
 #[derive(Clone)]
@@ -187,8 +192,25 @@ impl Pass {
             return Ok(());
         };
         Box::pin(self.insist(app, known, &want)).await?;
+        if let Want::Session(id, Use::Renew) = want {
+            Box::pin(self.adopt(app, known, id)).await;
+        }
         known.granted().add(want);
         Ok(())
+    }
+
+    /// Become the owner of a session from before authentication was enabled. That takes a logged renewal. If the log does not
+    /// accept it now, the session is renewed anyway, and the next renewal tries again.
+    async fn adopt(&self, app: &App, known: &Known, id: SessionId) {
+        let rights = known.granted().footing.rights.clone();
+        let adopts = |store: &Store| {
+            store.session(id).is_some_and(|it| store.judge(&self.principal, &rights).adopts(it))
+        };
+        if app.node.read(adopts) {
+            let update = UpdateSession { id, progress: None, note: None, meta: None };
+            let caller = self.caller(Instant::now(), app.deadline().min(Instant::now() + ADOPTION_TIMEOUT));
+            let _ = app.write(caller, Operation::UpdateSession(update)).await;
+        }
     }
 
     /// The same if it is allowed by what is known here, as nearly always. Otherwise the want comes back.
@@ -204,7 +226,9 @@ impl Pass {
             Want::Session(id, how) => app.node.read(|store| {
                 let rights = &known.granted().footing.rights;
                 let judge = store.judge(&self.principal, rights);
-                rights.is_admin() || store.session(*id).is_some_and(|it| judge.uses(it, *how).is_ok())
+                let is_settled = |it: &Session| *how != Use::Renew || !judge.adopts(it);
+                rights.is_admin()
+                    || store.session(*id).is_some_and(|it| is_settled(it) && judge.uses(it, *how).is_ok())
             }),
         };
         if !is_allowed {

@@ -10,6 +10,7 @@ mod parts;
 mod sessions;
 mod taken_back;
 mod tokens;
+mod waiters;
 
 use std::net::SocketAddr;
 

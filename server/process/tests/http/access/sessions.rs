@@ -94,3 +94,30 @@ async fn who_waits_for_the_session_of_another_is_not_told_what_that_takes_or_los
         assert_eq!(renewed.to_string().contains("PLANTED"), is_told, "{renewed}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_session_from_before_authentication_is_hidden_until_its_client_renews_it() {
+    let running = start(|_| {}).await;
+    let nobody = Who::nobody(&running);
+    let id = nobody.session("ttl=1h").await;
+    let admin = nobody.close().await;
+    let (ann, bob) =
+        (admin.with("ann", &["write locks/a.*"]).await, admin.with("bob", &["write locks/b.*"]).await);
+    let is_hidden_from_bob = async || {
+        assert_eq!(bob.may("GET /v1/sessions", "").await["items"], json!([]));
+        bob.gets("session_not_found", &format!("GET /v1/sessions/{id}"), "").await;
+        bob.gets("session_not_found", &format!("DELETE /v1/sessions/{id}"), "").await;
+    };
+    is_hidden_from_bob().await;
+    // An administrator's renewal does not make it the owner.
+    admin.may(&format!("POST /v1/sessions/{id}/renew"), r#"{"progress":{"percent":1}}"#).await;
+    super::eventually("the session has an owner", async || {
+        ann.may(&format!("POST /v1/sessions/{id}/renew"), "").await;
+        ann.call(&format!("GET /v1/sessions/{id}"), "").await.status == 200
+    })
+    .await;
+    is_hidden_from_bob().await;
+    bob.gets("session_expired", &format!("POST /v1/locks/b.x/acquire?session={id}"), "").await;
+    bob.gets("session_expired", &format!("POST /v1/sessions/{id}/renew"), "").await;
+    ann.may(&format!("DELETE /v1/sessions/{id}"), "").await;
+}
