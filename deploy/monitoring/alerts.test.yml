@@ -214,6 +214,32 @@ tests:
           - exp_labels: {severity: warning, job: coracle, instance: a}
             exp_annotations: {summary: "a writes no checkpoint, and its log grows"}
 
+  - name: "CoracleQuotaFull: also while no client writes"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_quota_full{job="coracle", instance="a"}', values: 0x4 1x5}
+      - {series: 'coracle_rejected_requests_total{job="coracle", instance="a", reason="quota_exceeded"}', values: 0x10}
+    alert_rule_test:
+      - {alertname: CoracleQuotaFull, eval_time: 4m, exp_alerts: []}
+      - alertname: CoracleQuotaFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coracle}
+            exp_annotations: {summary: "coracle rejects writes because its storage quota is full"}
+
+  - name: "CoracleQuotaFull: one rejected write between two scrapes"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_quota_full{job="coracle", instance="a"}', values: 0x10}
+      - {series: 'coracle_rejected_requests_total{job="coracle", instance="a", reason="quota_exceeded"}', values: 0x4 1x5}
+    alert_rule_test:
+      - {alertname: CoracleQuotaFull, eval_time: 4m, exp_alerts: []}
+      - alertname: CoracleQuotaFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coracle}
+            exp_annotations: {summary: "coracle rejects writes because its storage quota is full"}
+
   - name: "CoracleQuotaNearlyUsed: above 80 %"
     interval: 1m
     input_series:
@@ -254,6 +280,43 @@ tests:
           - exp_labels: {severity: critical, job: coracle, instance: a}
             exp_annotations: {summary: "a fails 20% of its requests"}
 
+  - name: "CoracleRequestsRejected: one write a minute is enough, but one burst is not"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_rejected_requests_total{job="coracle", instance="a", reason="overloaded"}', values: 0 500x18 501+1x20}
+      - {series: 'coracle_rejected_requests_total{job="coracle", instance="a", reason="queue_full"}', values: 0+1x40}
+    alert_rule_test:
+      - {alertname: CoracleRequestsRejected, eval_time: 12m, exp_alerts: []}
+      - alertname: CoracleRequestsRejected
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coracle, instance: a, reason: overloaded}
+            exp_annotations: {summary: "a keeps rejecting requests with overloaded"}
+
+  - name: "CoracleLimitReached: not for one burst"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_rejected_requests_total{job="coracle", instance="a", reason="too_many_streams"}', values: 0 500x18 501+1x20}
+    alert_rule_test:
+      - {alertname: CoracleLimitReached, eval_time: 12m, exp_alerts: []}
+      - alertname: CoracleLimitReached
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, instance: a, reason: too_many_streams}
+            exp_annotations: {summary: "a keeps rejecting requests with too_many_streams"}
+
+  - name: "CoracleRoleLimitReached: not for one burst"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_access_limited_total{job="coracle", instance="a"}', values: 0 500x18 501+1x20}
+    alert_rule_test:
+      - {alertname: CoracleRoleLimitReached, eval_time: 12m, exp_alerts: []}
+      - alertname: CoracleRoleLimitReached
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "A client of coracle keeps exceeding a limit of its role"}
+
   - name: "CoracleConnectionsRefused: not for one burst"
     interval: 1m
     input_series:
@@ -265,6 +328,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a}
             exp_annotations: {summary: "a has no room for more clients"}
+
+  - name: "CoracleQueueFull: not for one burst"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_rejected_requests_total{job="coracle", instance="a", reason="queue_full"}', values: 0 500x18 501+1x20}
+    alert_rule_test:
+      - {alertname: CoracleQueueFull, eval_time: 12m, exp_alerts: []}
+      - alertname: CoracleQueueFull
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, reason: queue_full}
+            exp_annotations: {summary: "coracle keeps rejecting messages with queue_full"}
 
   - name: "CoracleQueueStuck: neither dead letters, nor messages for later, nor a busy queue"
     interval: 1m
@@ -297,6 +372,140 @@ tests:
           - exp_labels: {severity: warning, job: coracle}
             exp_annotations: {summary: "Access tokens of coracle expire within a week"}
       - {alertname: CoracleTokenExpires, eval_time: 5m, exp_alerts: []}
+  - name: "CoracleUnnamedQueueStuck: only while queue names are hidden"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_queue_backlog_oldest_seconds{job="coracle", instance="a"}', values: 1000+60x40}
+      - {series: 'coracle_unnamed_queues{job="coracle", instance="a"}', values: 0x19 1x20}
+    alert_rule_test:
+      - {alertname: CoracleUnnamedQueueStuck, eval_time: 19m, exp_alerts: []}
+      - alertname: CoracleUnnamedQueueStuck
+        eval_time: 36m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "Messages wait in a queue of coracle"}
+
+  - name: "CoracleQueueBacklogGrows: not for a backlog that shrinks"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_queue_messages{job="coracle", instance="a", state="ready"}', values: 50000-1000x19 32000+2000x30}
+    alert_rule_test:
+      - {alertname: CoracleQueueBacklogGrows, eval_time: 19m, exp_alerts: []}
+      - alertname: CoracleQueueBacklogGrows
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "The queues of coracle fill faster than they are consumed"}
+
+  - name: "CoracleDeadLetters: new ones of a queue, not old ones"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_queue_messages{job="coracle", instance="a", state="dead"}', values: 5x20 6x10}
+    alert_rule_test:
+      - {alertname: CoracleDeadLetters, eval_time: 20m, exp_alerts: []}
+      - alertname: CoracleDeadLetters
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "Consumers of coracle failed on messages, which are now dead letters"}
+
+  - name: "CoracleDeadLetters: new ones of a subscription"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_subscription_dead_messages{job="coracle", instance="a"}', values: 5x20 6x10}
+    alert_rule_test:
+      - {alertname: CoracleDeadLetters, eval_time: 20m, exp_alerts: []}
+      - alertname: CoracleDeadLetters
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "Consumers of coracle failed on messages, which are now dead letters"}
+
+  - name: "CoracleQueueDropsMessages: new drops, not old ones"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_queue_dropped_messages{job="coracle", instance="a"}', values: 5x20 6x10}
+    alert_rule_test:
+      - {alertname: CoracleQueueDropsMessages, eval_time: 20m, exp_alerts: []}
+      - alertname: CoracleQueueDropsMessages
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "A queue of coracle dropped messages that were not consumed"}
+
+  - name: "CoracleSubscriptionLags: not for a short backlog"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_subscription_oldest_seconds{job="coracle", instance="a"}', values: 10x19 1000+60x20}
+    alert_rule_test:
+      - {alertname: CoracleSubscriptionLags, eval_time: 30m, exp_alerts: []}
+      - alertname: CoracleSubscriptionLags
+        eval_time: 36m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "A subscription of coracle is more than 15 minutes behind"}
+
+  - name: "CoracleSubscriptionLosesMessages: a gap that a consumer has received"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_subscription_gaps{job="coracle", instance="a"}', values: 5x20 6x10}
+      - {series: 'coracle_subscriptions_behind_retention{job="coracle", instance="a"}', values: 0x30}
+    alert_rule_test:
+      - {alertname: CoracleSubscriptionLosesMessages, eval_time: 20m, exp_alerts: []}
+      - alertname: CoracleSubscriptionLosesMessages
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "Retention removed messages that a subscription of coracle had not consumed"}
+
+  - name: "CoracleSubscriptionLosesMessages: for as long as no consumer returns"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_subscription_gaps{job="coracle", instance="a"}', values: 0x4 1x40}
+      - {series: 'coracle_subscriptions_behind_retention{job="coracle", instance="a"}', values: 0x4 1x40}
+    alert_rule_test:
+      - {alertname: CoracleSubscriptionLosesMessages, eval_time: 4m, exp_alerts: []}
+      - alertname: CoracleSubscriptionLosesMessages
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "Retention removed messages that a subscription of coracle had not consumed"}
+
+  - name: "CoracleWatchersLag: an HTTP stream"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_lagged_total{job="coracle", instance="a"}', values: 5x20 6x10}
+    alert_rule_test:
+      - {alertname: CoracleWatchersLag, eval_time: 20m, exp_alerts: []}
+      - alertname: CoracleWatchersLag
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, instance: a}
+            exp_annotations: {summary: "a dropped watchers or responses because clients fell behind"}
+
+  - name: "CoracleWatchersLag: an etcd watch"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_etcd_watches_compacted_total{job="coracle", instance="a"}', values: 5x20 6x10}
+    alert_rule_test:
+      - {alertname: CoracleWatchersLag, eval_time: 20m, exp_alerts: []}
+      - alertname: CoracleWatchersLag
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, instance: a}
+            exp_annotations: {summary: "a dropped watchers or responses because clients fell behind"}
+
+  - name: "CoracleWatchersLag: a response"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_unsent_dropped_total{job="coracle", instance="a"}', values: 5x20 6x10}
+    alert_rule_test:
+      - {alertname: CoracleWatchersLag, eval_time: 20m, exp_alerts: []}
+      - alertname: CoracleWatchersLag
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, instance: a}
+            exp_annotations: {summary: "a dropped watchers or responses because clients fell behind"}
 
   - name: "CoracleCertificateExpires: two weeks ahead; the test begins at time 0"
     interval: 1m

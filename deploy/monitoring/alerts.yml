@@ -99,6 +99,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} writes no checkpoint, and its log grows"
+      - alert: CoracleQuotaFull
+        expr: >-
+          max by (job) (coracle_quota_full) == 1
+          or sum by (job) (increase(coracle_rejected_requests_total{reason="quota_exceeded"}[5m])) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} rejects writes because its storage quota is full"
       - alert: CoracleQuotaNearlyUsed
         expr: max by (job) (coracle_state_bytes / coracle_quota_bytes) > 0.8
         for: 5m
@@ -122,12 +130,45 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests"
+      - alert: CoracleRequestsRejected
+        expr: >-
+          sum by (job, instance, reason) (
+            increase(coracle_rejected_requests_total{reason=~"overloaded|no_leader|commit_timeout|disk_full"}[5m])
+          ) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} keeps rejecting requests with {{ $labels.reason }}"
+      - alert: CoracleLimitReached
+        expr: >-
+          sum by (job, instance, reason) (
+            increase(coracle_rejected_requests_total{reason=~"too_many_waiters|too_many_streams|too_many_in_flight"}[5m])
+          ) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps rejecting requests with {{ $labels.reason }}"
+      - alert: CoracleRoleLimitReached
+        expr: sum by (job) (increase(coracle_access_limited_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A client of {{ $labels.job }} keeps exceeding a limit of its role"
       - alert: CoracleConnectionsRefused
         expr: rate(coracle_connections_refused_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no room for more clients"
+      - alert: CoracleQueueFull
+        expr: >-
+          sum by (job, reason) (
+            increase(coracle_rejected_requests_total{reason=~"queue_full|topic_full"}[5m])
+          ) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} keeps rejecting messages with {{ $labels.reason }}"
       - alert: CoracleQueueStuck
         expr: >-
           max by (job, queue) (
@@ -138,6 +179,60 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Messages wait in queue {{ $labels.queue }} of {{ $labels.job }}"
+
+  - name: coracle-consumers
+    rules:
+      - alert: CoracleUnnamedQueueStuck
+        expr: max by (job) (coracle_queue_backlog_oldest_seconds and coracle_unnamed_queues > 0) > 900
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages wait in a queue of {{ $labels.job }}"
+      - alert: CoracleQueueBacklogGrows
+        expr: >-
+          max by (job) (
+            coracle_queue_messages{state="ready"} > 10000 and deriv(coracle_queue_messages{state="ready"}[10m]) > 0
+          )
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The queues of {{ $labels.job }} fill faster than they are consumed"
+      - alert: CoracleDeadLetters
+        expr: >-
+          max by (job) (
+            coracle_queue_messages{state="dead"} > coracle_queue_messages{state="dead"} offset 15m
+            or coracle_subscription_dead_messages > coracle_subscription_dead_messages offset 15m
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "Consumers of {{ $labels.job }} failed on messages, which are now dead letters"
+      - alert: CoracleQueueDropsMessages
+        expr: max by (job) (coracle_queue_dropped_messages > coracle_queue_dropped_messages offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: "A queue of {{ $labels.job }} dropped messages that were not consumed"
+      - alert: CoracleSubscriptionLags
+        expr: max by (job) (coracle_subscription_oldest_seconds) > 900
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A subscription of {{ $labels.job }} is more than 15 minutes behind"
+      - alert: CoracleSubscriptionLosesMessages
+        expr: >-
+          max by (job) (
+            coracle_subscriptions_behind_retention > 0 or coracle_subscription_gaps > coracle_subscription_gaps offset 15m
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention removed messages that a subscription of {{ $labels.job }} had not consumed"
+      - alert: CoracleWatchersLag
+        expr: >-
+          increase(coracle_lagged_total[15m]) > 0
+          or increase(coracle_etcd_watches_compacted_total[15m]) > 0
+          or increase(coracle_unsent_dropped_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} dropped watchers or responses because clients fell behind"
 
   - name: coracle-upkeep
     rules:

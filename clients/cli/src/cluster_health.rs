@@ -88,7 +88,11 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
             ]
         },
     )?;
-    if healths.iter().all(|health| health.ready) { Ok(()) } else { Err(Failure::Exit(UNAVAILABLE)) }
+    if healths.iter().all(|health| health.problem.is_none()) {
+        Ok(())
+    } else {
+        Err(Failure::Exit(UNAVAILABLE))
+    }
 }
 
 /// What one URL answered.
@@ -98,6 +102,8 @@ struct Asked {
     status: Result<Status, String>,
     /// What keeps it from serving.
     unready: Option<String>,
+    /// Its warning that the storage quota is full. It is ready nevertheless.
+    quota: Option<String>,
     /// Set if the node is not of the cluster that listed the members.
     other_cluster: Option<ClusterIdentity>,
 }
@@ -119,7 +125,7 @@ impl Asked {
             name,
             url: self.url.clone(),
             ready: problem.is_none(),
-            problem,
+            problem: problem.or_else(|| self.quota.clone()),
             milliseconds: self.milliseconds,
             revision: status.ok().map(|status| status.revision),
             leader: status.ok().and_then(|status| status.leader.clone()),
@@ -145,14 +151,19 @@ async fn ask(connection: &Connection, url: &str, own: Option<ClusterIdentity>) -
                 milliseconds: 0,
                 status: Err(problem.clone()),
                 unready: Some(problem),
+                quota: None,
                 other_cluster: None,
             };
         }
     };
-    let unready = client.ready().await.err().map(|error| error.to_string());
+    let checks = client.ready().await.map_err(|error| error.to_string());
+    let mut warnings =
+        checks.iter().flat_map(|text| text.lines()).filter_map(|line| line.strip_prefix("[!]"));
+    let quota = warnings.find(|it| it.starts_with("quota full")).map(str::to_owned);
+    let unready = checks.err();
     let milliseconds = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
     let status = client.cluster().status().await.map_err(|error| error.to_string());
     let other_cluster = identity(&client, status.as_ref().ok());
     let other_cluster = other_cluster.filter(|it| own.is_some_and(|own| own.conflicts_with(it)));
-    Asked { url: url.to_owned(), milliseconds, status, unready, other_cluster }
+    Asked { url: url.to_owned(), milliseconds, status, unready, quota, other_cluster }
 }

@@ -9,11 +9,13 @@ use super::{decoded, look};
 /// The numbers of [`Statistics`](super::Statistics) that are about messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Backlog {
-    ready: u64,
+    pub ready: u64,
     blocked: u64,
     delayed: u64,
     in_flight: u64,
     held: u64,
+    /// Messages that were removed with neither an acknowledgement nor a dead letter.
+    pub dropped: u64,
     /// When the oldest message that is still there was sent.
     pub oldest: Option<Timestamp>,
 }
@@ -40,7 +42,8 @@ pub fn backlog(view: View<'_>, queue: &str) -> Option<Backlog> {
     let Some(head) = look::head(view, &keys).filter(Head::is_shown) else {
         return is_configured.then(Backlog::default);
     };
-    let Head { ready, blocked, delayed, in_flight, held, .. } = head;
+    let Head { ready, blocked, delayed, in_flight, held, dropped, .. } = head;
+    let dropped = dropped.map_or(0, |dropped| dropped.count);
     let oldest = view.front(keys.bodies()).next().map(|(_, record)| decoded::<Body<'_>>(&record.value).sent);
-    Some(Backlog { ready, blocked, delayed, in_flight, held, oldest })
+    Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, oldest })
 }

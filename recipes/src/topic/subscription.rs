@@ -253,6 +253,14 @@ pub struct Pending {
 }
 
 impl Subscription {
+    /// Whether retention has removed unconsumed messages, and the next receive will report that.
+    #[must_use]
+    pub fn has_unreported_gap(&self, view: View<'_>, name: &Name) -> bool {
+        let (filter, heard) = (self.settings.filter.as_deref(), self.heard.unwrap_or_default());
+        let ahead = losses::lost(view, &name.subject, filter, self.cursor, heard);
+        self.missed.is_some() || ahead.is_some_and(|(_, to)| self.heard.is_some() || to > self.gap_told)
+    }
+
     /// Whoever names a place is told what was lost behind it; whoever asks for the oldest, the newest, or the new, has
     /// lost nothing.
     fn hear(&mut self, txn: &Txn<'_>, name: &Name, start: Start) {

@@ -21,6 +21,7 @@ use crate::etcd::Clients;
 use crate::fault::Fault;
 use crate::group::Divisions;
 use crate::lines::Lines;
+use crate::rejections::Rejections;
 use crate::renewals::Renewals;
 use crate::rest::Leave;
 use crate::service::Pools;
@@ -56,6 +57,7 @@ pub struct Shared {
     pub backups: Backups,
     pub etcd: Clients,
     pub gate: Gate,
+    pub rejections: Rejections,
     /// Calls of etcd's v2 API.
     pub(crate) v2: Tally,
     /// Changes of members that were refused.
@@ -95,6 +97,7 @@ impl App {
             backups: Backups::default(),
             etcd: Clients::default(),
             gate: Gate::default(),
+            rejections: Rejections::default(),
             v2: Tally::default(),
             refusals: Reminder::default(),
             spans: Arc::default(),
@@ -134,7 +137,8 @@ impl App {
             }
             if timeout_at(deadline, freed).await.is_err() {
                 let detail = format!("too many requests at once max={}", self.requests.max);
-                return self.admit(|| false).ok_or_else(|| Fault::new(Code::Overloaded, detail));
+                let place = self.admit(|| false).ok_or_else(|| Fault::new(Code::Overloaded, detail));
+                return place.inspect_err(|fault| self.rejections.count(fault.code));
             }
         }
     }
@@ -166,6 +170,7 @@ impl App {
         if bound.try_add() {
             return Ok(Admitted { app: self.clone(), kind });
         }
+        self.rejections.count(code);
         let detail = format!("this node has no place for another max={}", bound.max);
         Err(Fault::new(code, detail).with("max", bound.max))
     }

@@ -1,7 +1,9 @@
-//! ② The census: sums over all locks and all queues, for metrics.
+//! ② The census: sums over all locks, queues and subscriptions, for metrics.
 //!
 //! The state keeps no such sums, so they are counted: [`SLICE`] objects under one hold of its lock, [`STEP`] of a family for
 //! one caller. Where there are more the next caller goes on, and all are told the last count that was finished, with its age.
+
+mod subscriptions;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,6 +17,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::App;
+pub use subscriptions::Subscriptions;
 
 const SLICE: usize = 100;
 const STEP: usize = 10_000;
@@ -26,6 +29,7 @@ type Names = fn(View<'_>, &str, Option<&str>, usize) -> Vec<String>;
 pub struct Census {
     locks: Mutex<Rounds<Locks>>,
     queues: Mutex<Rounds<Queues>>,
+    subscriptions: Mutex<Rounds<Subscriptions>>,
 }
 
 /// A finished count.
@@ -50,6 +54,10 @@ pub struct Queues {
     pub dead: u64,
     /// Of all messages but those.
     pub oldest: Duration,
+    /// The same of the queues that have ready messages.
+    pub oldest_of_backlog: Duration,
+    /// The sum of [`Backlog::dropped`].
+    pub dropped: u64,
     /// Queues with messages for which there was no place among the named.
     pub unnamed: u64,
     named: BTreeMap<Urgency, Backlog>,
@@ -92,6 +100,7 @@ impl Queues {
 
     fn add(&mut self, name: &str, backlog: Backlog, now: Timestamp, named_max: usize) {
         self.all += 1;
+        self.dropped += backlog.dropped;
         let Some(sent) = backlog.oldest else { return };
         let (age, is_alive) = (Duration::from_millis(now.0.saturating_sub(sent.0)), !name.ends_with(DEAD));
         for (sum, (_, count)) in self.messages.iter_mut().zip(backlog.states()) {
@@ -99,6 +108,9 @@ impl Queues {
         }
         if is_alive {
             self.oldest = self.oldest.max(age);
+        }
+        if is_alive && backlog.ready > 0 {
+            self.oldest_of_backlog = self.oldest_of_backlog.max(age);
         }
         self.named.insert(Urgency { is_alive, age, name: Reverse(name.to_owned()) }, backlog);
         if self.named.len() > named_max {

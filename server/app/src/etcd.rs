@@ -39,6 +39,8 @@ pub struct Clients {
     /// A call has reached a leader since this node started.
     has_had_leader: AtomicBool,
     pub watches: Bound,
+    /// Watches that were canceled because their next revision was no longer in the history.
+    pub compacted_watches: AtomicU64,
 }
 
 impl Clients {
@@ -51,7 +53,12 @@ impl Clients {
 
 impl Default for Clients {
     fn default() -> Self {
-        Self { told: AtomicU64::new(0), has_had_leader: AtomicBool::new(false), watches: Bound::new(WATCHES) }
+        Self {
+            told: AtomicU64::new(0),
+            has_had_leader: AtomicBool::new(false),
+            watches: Bound::new(WATCHES),
+            compacted_watches: AtomicU64::new(0),
+        }
     }
 }
 

@@ -52,7 +52,13 @@ pub async fn is_ready(app: &App, deadline: Instant) -> Checks {
 #[must_use]
 pub fn is_full(app: &App) -> bool {
     let status = app.node.status();
-    status.full || status.state_full || app.node.read(Store::is_full)
+    status.full || status.state_full || is_quota_full(app)
+}
+
+/// Whether the storage quota is used up, or still has no room for the last write that it rejected.
+#[must_use]
+pub fn is_quota_full(app: &App) -> bool {
+    app.node.read(Store::is_full)
 }
 
 /// Why a read has failed.

@@ -18,6 +18,7 @@ pub mod hold;
 pub mod look;
 pub mod read;
 pub mod refusal;
+pub mod rejections;
 pub mod renewals;
 pub mod rest;
 pub mod soon;

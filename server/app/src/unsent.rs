@@ -27,6 +27,7 @@ pub struct Unsent {
 
 #[derive(Default)]
 struct Held {
+    rejected: u64,
     /// Of requests and of answers.
     requests: usize,
     answers: usize,
@@ -86,8 +87,15 @@ impl Unsent {
         let fits = held.requests <= self.max || held.requests == own + bytes;
         if !fits {
             held.requests -= bytes;
+            held.rejected += 1;
         }
         fits
+    }
+
+    /// Requests whose bodies did not fit.
+    #[must_use]
+    pub fn rejected(&self) -> u64 {
+        self.lock().rejected
     }
 
     /// A request whose body was taken in is answered.

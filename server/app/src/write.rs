@@ -98,7 +98,10 @@ impl App {
             }
             let mut reply = match self.node.propose(&command, deadline).await {
                 Err(Circumstance::Overloaded) if Box::pin(backoff.pause(deadline)).await => continue,
-                decided => decided?,
+                decided => {
+                    self.rejections.count_proposal(&decided);
+                    decided?
+                }
             };
             // The first request with this key may have come before the level rose.
             is_former = former.is_some() && matches!(reply.result, Err(Refusal::IdempotencyKeyReused));

@@ -92,7 +92,8 @@ impl Arrival {
         let Self { mut guest, method, dialect, proof, needs_leader, .. } = self;
         if needs_leader && guest.app.leader().is_none() {
             input.load().enqueue(&guest.app).said()?;
-            Box::pin(etcd::await_leader(&guest.app, method.carries_streams())).await.said()?;
+            let found = Box::pin(etcd::await_leader(&guest.app, method.carries_streams())).await;
+            found.inspect_err(|fault| guest.app.rejections.count(fault.code)).said()?;
         }
         let place = guest.app.admit(|| method.is_always_taken());
         if place.is_none() {

@@ -214,7 +214,7 @@ settings! {
     hold_level: bool = "false" "" "During an upgrade: the rules of this version do not come into force, so that every member can go back to the version before";
     refuse_entry: Vec<u64> = "" "INDEX,..." "Log entries that panic on every node, to be refused instead: the same on all nodes";
     threads: usize = "0" "N" "Threads for requests; 0 means half the cores, at most 8";
-    metrics_queues: usize = "100" "N" "Queues that /metrics shows by name, those with the oldest messages; 0 shows no names";
+    metrics_queues: usize = "100" "N" "Queues, and subscriptions, that /metrics shows by name: those with the oldest messages. 0 shows no names";
     log_format: LogFormat = "pretty" "FORMAT" "pretty or json";
     log_level: String = "info" "FILTER" "error, warn, info, debug (a line for each request), or a filter such as info,openraft=debug" => rules::log_level;
     otlp: Option<String> = "" "URL" "Export each call as a span to this collector, by OTLP over HTTP; its port for that is usually 4318" => otlp::url;

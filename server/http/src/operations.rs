@@ -106,6 +106,10 @@ pub fn alive(edge: &Edge, query: &mut Query) -> Answer {
     report(query, health::is_alive(edge), &[])
 }
 
+/// A node stays ready with a full quota: deletes must reach it. `coracle cluster health` looks for the first two words.
+const QUOTA_FULL: &str =
+    "quota full: writes that add data are rejected; delete data or run `coracle cluster set --quota`";
+
 /// `GET /readyz`: a linearizable read works now, there is space, and nobody has asked the node to go.
 pub async fn readyz(mut call: Call) -> Answer {
     ready(&call.edge, &mut call.query, call.deadline).await
@@ -114,12 +118,15 @@ pub async fn readyz(mut call: Call) -> Answer {
 pub async fn ready(edge: &Edge, query: &mut Query, deadline: Instant) -> Answer {
     let timeout = edge.config.timing().scale(READY);
     let checks = health::is_ready(edge, deadline.min(Instant::now() + timeout)).await;
-    report(query, checks, &openings::doors(edge))
+    let doors = openings::doors(edge).into_iter().filter(|door| door.is_open);
+    let quota = health::is_quota_full(edge).then(|| QUOTA_FULL.to_owned());
+    let warnings: Vec<_> = doors.map(|door| format!("{} open: {door}", door.name)).chain(quota).collect();
+    report(query, checks, &warnings)
 }
 
-/// Lines of checks, `[+]name ok` or `[-]name failed: why`; 503 if one that is not excluded fails. A door that is open
-/// is `[!]name open: why`, and fails nothing.
-pub fn report(query: &mut Query, checks: Checks, doors: &[openings::Door]) -> Answer {
+/// Lines of checks, `[+]name ok` or `[-]name failed: why`; 503 if one that is not excluded fails. A warning is a line
+/// that starts with `[!]`, and fails nothing.
+pub fn report(query: &mut Query, checks: Checks, warnings: &[String]) -> Answer {
     let verbose = query.flag("verbose")?.unwrap_or(false);
     let excluded = query.texts("exclude")?.join(",");
     query.done()?;
@@ -139,8 +146,8 @@ pub fn report(query: &mut Query, checks: Checks, doors: &[openings::Door]) -> An
             }
         }
     }
-    for door in doors.iter().filter(|door| verbose && door.is_open) {
-        let _ = writeln!(text, "[!]{} open: {door}", door.name);
+    for warning in warnings.iter().filter(|_| verbose) {
+        let _ = writeln!(text, "[!]{warning}");
     }
     let status = if failed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     if !failed && !verbose {

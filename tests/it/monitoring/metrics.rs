@@ -192,3 +192,19 @@ async fn a_wait_is_counted_apart_from_its_request() {
         [("http_wait_seconds_count", 1), ("http_request_duration_seconds_count{route=\"/v1/kv\"}", 2)];
     Samples::of(http).await.expect(&counts);
 }
+
+#[tokio::test]
+async fn cluster_health_fails_and_names_a_full_quota() {
+    let cluster = Cluster::start_with(1, &["--quota", "1MiB"]).await;
+    let node = &cluster.nodes[0];
+    Samples::until(node.http(), "the quota is set", |it| it.is("quota_bytes", 1 << 20)).await;
+    let health = || {
+        let mut command = std::process::Command::new(coracle_tests::program::path());
+        let output = command.args(["-u", &node.url(), "cluster", "health"]).output().expect("the program");
+        (output.status.code(), String::from_utf8_lossy(&output.stdout).contains("quota full"))
+    };
+    node.http().put("/v1/kv/first", "x".repeat(600_000)).expect(201).await;
+    assert_eq!(health(), (Some(0), false));
+    node.http().put("/v1/kv/second", "x".repeat(600_000)).expect(507).await;
+    assert_eq!(health(), (Some(5), true));
+}

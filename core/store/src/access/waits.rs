@@ -58,7 +58,8 @@ impl State {
     pub(crate) fn next_waiter_expiry(&self) -> Option<Timestamp> {
         let (first, _) = self.waits.0.first_key_value()?;
         // A restored state must not change before its epoch begins.
-        (self.policy.is_closed() && self.lineage.pending.is_none() && first.check_at != NEVER).then_some(first.check_at)
+        (self.policy.is_closed() && self.lineage.pending.is_none() && first.check_at != NEVER)
+            .then_some(first.check_at)
     }
 
     /// When these credentials expire; `None` if they are not valid.

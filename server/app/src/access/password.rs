@@ -189,6 +189,7 @@ impl App {
         };
         let _waiting = Waiting(&passwords.waiting);
         if passwords.waiting.fetch_add(1, Ordering::Relaxed) >= WAITING {
+            self.rejections.count(Code::Overloaded);
             return Err(Fault::new(Code::Overloaded, "too many passwords wait to be checked"));
         }
         let turn = passwords.turn.clone().acquire_owned().await.ok();

@@ -245,6 +245,7 @@ impl Watches {
             }
             Looked::Gone(oldest) => {
                 self.watchers.remove(&id);
+                self.app.etcd.compacted_watches.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
                 (Some(Told::Compacted { id, oldest }), true)
             }
         }

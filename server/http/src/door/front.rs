@@ -85,6 +85,7 @@ impl Service {
             // Before anything is looked at: when there is too much to do, this is what there is most of. In a box,
             // because hyper keeps the place of what answers for as long as a connection lives.
             Box::pin(body::forget(request)).await;
+            edge.rejections.count(Code::Overloaded);
             if let Some(account) = &mut account {
                 account.problem = Some(Code::Overloaded);
             }

@@ -169,6 +169,7 @@ impl Metrics {
     pub async fn render(&self, edge: &Edge, sight: &Sight) -> String {
         let locks = self.census.locks(edge).await;
         let queues = self.census.queues(edge, health::figures(edge).now).await;
+        let subscriptions = self.census.subscriptions(edge, health::figures(edge).now).await;
         let disk = health::disk(edge).await;
         // After all that waits, so that they are of one moment.
         let (status, figures) = (cluster::status(edge), health::figures(edge));
@@ -177,9 +178,10 @@ impl Metrics {
         node::members(&mut page, &figures);
         node::storage(&mut page, &status, &figures);
         contents::state(&mut page, &status, &figures, &health::contents(edge));
-        contents::census(&mut page, locks.as_ref(), queues.as_ref(), sight);
+        contents::census(&mut page, locks.as_ref(), queues.as_ref(), subscriptions.as_ref(), sight);
         process::machine(&mut page, &status, &figures, disk);
         process::load(&mut page, edge);
+        process::rejections(&mut page, edge);
         process::doors(&mut page, edge);
         process::access(&mut page, edge);
         process::backups(&mut page, edge);

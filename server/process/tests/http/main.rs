@@ -1,6 +1,7 @@
 //! The edge against a node of its own, over real sockets.
 
 mod access;
+mod alerting;
 mod bad_input;
 mod bad_recipe_input;
 mod browsers;

@@ -1,10 +1,11 @@
-//! Metrics of what the state holds. The only names of clients in any label are those of queues that the
-//! caller may read, and they are bounded.
+//! Metrics of what the state holds. The only names of clients in any label are those of queues and
+//! subscriptions that the caller may read, and they are bounded.
 
 use coracle_app::access::Sight;
-use coracle_app::census::{Backlog, Count, Locks, Queues};
+use coracle_app::census::{Backlog, Count, Locks, Queues, Subscriptions};
 use coracle_app::health::Contents;
 use coracle_raft::node::{Figures, Status};
+use coracle_recipes::{rights, topic};
 
 use super::page::{Page, labels};
 
@@ -24,14 +25,24 @@ pub fn state(page: &mut Page, status: &Status, figures: &Figures, contents: &Con
     page.counter("sessions_expired", "Sessions this node has expired as leader", figures.sessions_expired);
 }
 
-pub fn census(page: &mut Page, locks: Option<&Count<Locks>>, queues: Option<&Count<Queues>>, sight: &Sight) {
-    let began = [("locks", locks.map(|count| count.began)), ("queues", queues.map(|count| count.began))];
+pub fn census(
+    page: &mut Page,
+    locks: Option<&Count<Locks>>,
+    queues: Option<&Count<Queues>>,
+    subscriptions: Option<&Count<Subscriptions>>,
+    sight: &Sight,
+) {
+    let began = [
+        ("locks", locks.map(|count| count.began)),
+        ("queues", queues.map(|count| count.began)),
+        ("subscriptions", subscriptions.map(|count| count.began)),
+    ];
     let ages = began.into_iter();
     let ages =
         ages.filter_map(|(family, at)| Some((labels(&[("family", family)]), at?.elapsed().as_secs_f64())));
     page.gauges(
         "census_age_seconds",
-        "Time since the count of all locks or queues began that is shown",
+        "Time since the count of all locks, queues or subscriptions began that is shown",
         ages,
     );
     if let Some(Count { sum, .. }) = locks {
@@ -42,6 +53,41 @@ pub fn census(page: &mut Page, locks: Option<&Count<Locks>>, queues: Option<&Cou
         all_queues(page, sum);
         named_queues(page, sum, sight);
     }
+    if let Some(Count { sum, .. }) = subscriptions {
+        all_subscriptions(page, sum);
+        named_subscriptions(page, sum, sight);
+    }
+}
+
+fn all_subscriptions(page: &mut Page, sum: &Subscriptions) {
+    page.gauge("subscriptions", "Subscriptions of all topics", sum.all);
+    page.gauge("subscription_lag_messages", "Messages that wait for delivery in all subscriptions", sum.lag);
+    let help = "Age of the oldest message that a subscription has not delivered yet";
+    page.gauge("subscription_oldest_seconds", help, sum.oldest.as_secs_f64());
+    page.gauge(
+        "subscription_dead_messages",
+        "Messages that the existing subscriptions have given up",
+        sum.dead,
+    );
+    let help = "Times that retention removed unconsumed messages of the existing subscriptions";
+    page.gauge("subscription_gaps", help, sum.gaps);
+    let help = "Subscriptions that have lost messages to retention since their last receive";
+    page.gauge("subscriptions_behind_retention", help, sum.behind_retention);
+}
+
+fn named_subscriptions(page: &mut Page, sum: &Subscriptions, sight: &Sight) {
+    let named = || {
+        let visible =
+            sum.named().filter(|(subject, ..)| sight.reads(|| Some(rights::object(topic::FAMILY, subject))));
+        visible.map(|(subject, name, age, lag)| {
+            (labels(&[("topic", subject), ("subscription", name)]), age, lag)
+        })
+    };
+    let help = "Messages that wait for delivery in a subscription";
+    page.gauges("named_subscription_lag_messages", help, named().map(|(labels, _, lag)| (labels, lag)));
+    let help = "Age of the oldest message that a subscription has not delivered yet";
+    let ages = named().map(|(labels, age, _)| (labels, age.as_secs_f64()));
+    page.gauges("named_subscription_oldest_seconds", help, ages);
 }
 
 fn all_queues(page: &mut Page, queues: &Queues) {
@@ -52,6 +98,10 @@ fn all_queues(page: &mut Page, queues: &Queues) {
     page.gauges("queue_messages", "Messages in all queues", messages);
     let help = "Age of the oldest message of all queues, but for dead letters";
     page.gauge("queue_oldest_seconds", help, queues.oldest.as_secs_f64());
+    let help = "Age of the oldest message of the queues that have ready messages, except dead letters";
+    page.gauge("queue_backlog_oldest_seconds", help, queues.oldest_of_backlog.as_secs_f64());
+    let help = "Messages that the existing queues removed with neither an acknowledgement nor a dead letter";
+    page.gauge("queue_dropped_messages", help, queues.dropped);
 }
 
 fn named_queues(page: &mut Page, queues: &Queues, sight: &Sight) {

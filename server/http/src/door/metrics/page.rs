@@ -36,8 +36,20 @@ impl Page {
     }
 
     pub fn counter(&mut self, name: &str, help: &str, value: impl Display) {
+        self.counters(name, help, [(String::new(), value)]);
+    }
+
+    /// Counters with their [`labels`].
+    pub fn counters(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (String, impl Display)>,
+    ) {
         self.head(name, help, "counter");
-        let _ = writeln!(self.0, "coracle_{name}_total {value}");
+        for (labels, value) in values {
+            let _ = writeln!(self.0, "coracle_{name}_total{labels} {value}");
+        }
     }
 
     /// Of microseconds, shown in seconds.

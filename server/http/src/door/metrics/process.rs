@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use coracle_app::openings;
+use coracle_app::{health, openings};
 use coracle_host::{memory, telemetry};
 use coracle_raft::files::Space;
 use coracle_raft::node::{Figures, Status};
@@ -38,6 +38,18 @@ pub fn load(page: &mut Page, edge: &Edge) {
     let (unsent, dropped) = edge.unsent.figures();
     page.gauge("unsent_bytes", "Large requests and answers on their way", unsent);
     page.counter("unsent_dropped", "Large answers dropped because their readers took nothing", dropped);
+}
+
+pub fn rejections(page: &mut Page, edge: &Edge) {
+    page.flag("quota_full", "Whether the storage quota rejects writes", health::is_quota_full(edge));
+    let counts = edge.rejected().map(|(code, count)| (labels(&[("reason", code.as_str())]), count));
+    page.counters(
+        "rejected_requests",
+        "Requests of any protocol that were rejected for lack of capacity",
+        counts,
+    );
+    let help = "etcd watches canceled because their next revision was no longer in the history";
+    page.counter("etcd_watches_compacted", help, edge.etcd.compacted_watches.load(Ordering::Relaxed));
 }
 
 pub fn doors(page: &mut Page, edge: &Edge) {

@@ -1,0 +1,69 @@
+//! ② Counters of requests that the node or the cluster had no capacity for.
+//!
+//! They are counted where the decision is made, so every protocol is included, whatever status it reports.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use coracle_api::Code;
+use coracle_raft::node::Circumstance;
+use coracle_recipes as recipes;
+use coracle_store::{Refusal, Reply};
+
+use crate::refusal::refused;
+use crate::{App, Fault};
+
+/// The limits of roles are counted in [`crate::access::Gate`].
+const REASONS: [Code; 10] = [
+    Code::QuotaExceeded,
+    Code::DiskFull,
+    Code::Overloaded,
+    Code::NoLeader,
+    Code::CommitTimeout,
+    Code::QueueFull,
+    Code::TopicFull,
+    Code::TooManyWaiters,
+    Code::TooManyStreams,
+    Code::TooManyInFlight,
+];
+
+/// See the module.
+#[derive(Default)]
+pub struct Rejections([AtomicU64; REASONS.len()]);
+
+impl Rejections {
+    /// Count one rejection. Codes that are not about capacity are ignored.
+    pub fn count(&self, code: Code) {
+        if let Some(index) = REASONS.iter().position(|reason| *reason == code) {
+            self.0[index].fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Count the result of a proposal, if it is a rejection.
+    pub(crate) fn count_proposal(&self, result: &Result<Reply, Circumstance>) {
+        let is_about_capacity = |refusal: &Refusal| match refusal {
+            Refusal::QuotaExceeded(..) => true,
+            // Those of etcd's v2 API have no code.
+            Refusal::Program(bytes) => {
+                !matches!(recipes::Refusal::decode(bytes), Ok(recipes::Refusal::V2(_)))
+            }
+            _ => false,
+        };
+        match result {
+            Err(circumstance) => self.count(Fault::from(circumstance.clone()).code),
+            Ok(Reply { result: Err(refusal), revision, .. }) if is_about_capacity(refusal) => {
+                self.count(refused(refusal, *revision).code);
+            }
+            Ok(_) => {}
+        }
+    }
+}
+
+impl App {
+    /// Every reason with its count, including 0: Prometheus sees no increase in a series that starts with the first rejection.
+    pub fn rejected(&self) -> impl Iterator<Item = (Code, u64)> {
+        REASONS.into_iter().zip(&self.rejections.0).map(|(code, count)| {
+            let large_bodies = if code == Code::Overloaded { self.unsent.rejected() } else { 0 };
+            (code, count.load(Relaxed) + large_bodies)
+        })
+    }
+}
