@@ -33,8 +33,7 @@ fn change(driver: &mut Driver, change: Change) {
 }
 
 fn token(who: u8, digest: u8, ttl: Option<Millis>) -> Change {
-    let (digest, roles) = ([digest; 32].into(), vec!["admin".into()]);
-    let token = Token { digest, user: None, roles, made: Timestamp(0), expires: None };
+    let token = Token::new([digest; 32].into(), None, vec!["admin".into()]);
     Change::Token(who.to_string().into(), token, ttl, Precondition::None)
 }
 

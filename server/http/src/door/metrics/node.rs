@@ -80,5 +80,9 @@ pub fn members(page: &mut Page, figures: &Figures) {
         let class = format!("{class:?}").to_ascii_lowercase();
         (labels(&[("peer", &peer.to_string()), ("class", &class)]), traffic.round_trip.as_secs_f64())
     });
-    page.gauges("peer_round_trip_seconds", "Round-trip time to a peer: the median of the last three pings", trips);
+    page.gauges(
+        "peer_round_trip_seconds",
+        "Round-trip time to a peer: the median of the last three pings",
+        trips,
+    );
 }
