@@ -62,7 +62,7 @@ pub use instant::{Instant, InvalidInstant};
 pub use key::Key;
 pub use kv::{Deleted, Entry, KvHistory, KvList, KvVersion, Prefix, Put};
 pub use latch::{CountedDown, Latch, LatchConfig};
-pub use limits::Limits;
+pub use limits::{Limits, LimitsV2};
 pub use lock::{
     AcquireMany, Acquired, AcquiredMany, AcquiredOne, Blocker, Broken, Holder, Lock, LockConfig, LockRef,
     Mode, Released, Renewed, Waiter, Waiting, WaitsFor,

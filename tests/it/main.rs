@@ -8,6 +8,8 @@ mod claims;
 mod closed;
 mod commands;
 mod corruption;
+#[cfg(target_os = "linux")]
+mod cost;
 mod crash;
 mod credentials;
 mod cut_off;

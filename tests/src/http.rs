@@ -288,11 +288,13 @@ impl Frames {
     /// If none comes within the time.
     pub async fn line_within(&mut self, patience: Duration) -> Option<String> {
         let next = async {
+            let mut searched = 0;
             loop {
-                if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                if let Some(end) = (searched..self.buffer.len()).find(|at| self.buffer[*at] == b'\n') {
                     let line = self.buffer.drain(..=end).collect::<Vec<u8>>();
                     return Some(String::from_utf8_lossy(&line[..end]).into_owned());
                 }
+                searched = self.buffer.len();
                 match self.response.chunk().await {
                     Ok(Some(chunk)) => self.buffer.extend_from_slice(&chunk),
                     Ok(None) | Err(_) => return None,

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use coracle_client::Kv;
-use coracle_client::api::{Limits, Value};
+use coracle_client::api::{LimitsV2, Value};
 use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
 
@@ -98,7 +98,7 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
     let mut summary = Summary { skipped: skipped.len() as u64, ..Summary::default() };
     let mut existing = HashSet::new();
     if !connection.curl {
-        let limits = client.limits().await?;
+        let limits = client.limits_v2().await?;
         summary.too_large = found.extract_if(.., |file| is_refused(file, &limits)).count() as u64;
         if summary.too_large > 0 && !args.skip_too_large {
             say!("coracle: nothing was imported; --skip-too-large leaves these {} out", summary.too_large);
@@ -155,7 +155,7 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
 }
 
 /// Whether it is over the limits, which is said.
-fn is_refused(file: &Found, limits: &Limits) -> bool {
+fn is_refused(file: &Found, limits: &LimitsV2) -> bool {
     let (size, key) = (file.size.unwrap_or(0), file.key.len() as u64);
     let is_over = size > limits.value_bytes_max || key > limits.key_bytes_max;
     if is_over {

@@ -291,7 +291,7 @@ impl Coracle {
         Auth::new(self.clone())
     }
 
-    /// What the server allows.
+    /// What the server allows. [`Self::limits_v2`] also returns the limits that were added after version 0.1.1.
     ///
     /// # Errors
     /// See [`Error`].

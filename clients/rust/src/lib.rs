@@ -49,6 +49,7 @@ mod inbox;
 mod keeper;
 mod kv;
 mod latch;
+mod limits;
 mod list;
 mod lock;
 mod names;

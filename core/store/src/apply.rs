@@ -5,9 +5,13 @@ use std::sync::Arc;
 use crate::access::{Denial, Judge};
 use crate::claim::{self, ClaimId, Step};
 use crate::command::{Action, Command, Comparison, Condition, Operation, Principal, Transaction};
+use crate::etcd::Room;
 use crate::ids::{Key, Timestamp};
 use crate::level::Level;
-use crate::limits::{CHANGE_BYTES, IDEMPOTENCY_KEY_BYTES, KEY_OVERHEAD, OPERATIONS, TRANSACTION_KEYS};
+use crate::limits::{
+    CHANGE_BYTES, IDEMPOTENCY_KEY_BYTES, KEY_OVERHEAD, OPERATIONS, TRANSACTION_KEYS,
+    TRANSACTION_RESPONSE_BYTES,
+};
 use crate::operations::{bounded, check_named, written_once};
 use crate::program::Program;
 use crate::record::{Change, Record};
@@ -245,6 +249,15 @@ impl Entry<'_> {
         let view = self.txn.view();
         let succeeded = conditions.iter().all(|condition| holds(view, self.program, condition).is_ok());
         let results = self.operate_all(if succeeded { then } else { otherwise })?;
+        if self.txn.level() >= Level::SEVEN {
+            // The results share their values with the state, so nothing has been copied yet.
+            let mut room = Room::new(TRANSACTION_RESPONSE_BYTES);
+            for result in &results {
+                if let Outcome::Got(key, Some(record)) = result {
+                    room.take(key, record)?;
+                }
+            }
+        }
         Ok(Outcome::Transaction(TransactionOutcome { succeeded, results }))
     }
 

@@ -12,6 +12,7 @@ pub mod checkpoint;
 mod chunk;
 pub mod claim;
 pub mod command;
+mod cost;
 pub mod epoch;
 pub mod etcd;
 pub mod excerpt;

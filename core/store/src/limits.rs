@@ -15,6 +15,12 @@ pub const OPERATIONS: usize = 128;
 pub const DELETE_SLICE: usize = 2_000;
 /// Keys deleted by the ranges of one transaction, which is done whole or not at all.
 pub const TRANSACTION_KEYS: usize = 10_000;
+/// Bytes of the keys and values that the gets of one transaction return, plus 64 for each key. Enforced by the state
+/// machine from level 7.
+pub const TRANSACTION_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
+/// Keys that the ranges of an etcd transaction that writes may scan, in addition to one pass over all keys. Enforced by
+/// the state machine from level 7.
+pub const TRANSACTION_SCAN_KEYS: usize = 1_000_000;
 /// Bytes of one row of a snapshot.
 pub const ROW_BYTES: usize = 63 * 1024 * 1024;
 /// Bytes of one change, as the history counts them and with the names of its content types. It is one row, with values and

@@ -73,10 +73,10 @@ pub(super) struct Head<'b> {
 /// all topics. Messages whose ttl is over are not there.
 #[must_use]
 pub fn ahead(view: View<'_>, subject: &str, after: Position, reach: Reach) -> Ahead {
-    matching(view, subject, after, reach, |_| true)
+    gather(view, subject, after, reach, |_| true, Message::bytes)
 }
 
-/// The same, of messages that `wanted` takes.
+/// The same, of messages that `wanted` takes. Only bodies count as bytes: the state of a subscription depends on that.
 pub(super) fn matching(
     view: View<'_>,
     subject: &str,
@@ -84,13 +84,33 @@ pub(super) fn matching(
     reach: Reach,
     wanted: impl Fn(&Head<'_>) -> bool,
 ) -> Ahead {
+    gather(view, subject, after, reach, wanted, |message| message.body.len())
+}
+
+impl Message {
+    /// The size of its body and headers, for limiting a read. A header takes memory even if it is empty.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let header = |(name, value): &(Box<str>, Box<str>)| name.len() + value.len() + 16;
+        self.body.len() + self.headers.iter().map(header).sum::<usize>()
+    }
+}
+
+fn gather(
+    view: View<'_>,
+    subject: &str,
+    after: Position,
+    reach: Reach,
+    wanted: impl Fn(&Head<'_>) -> bool,
+    size: fn(&Message) -> usize,
+) -> Ahead {
     let mut found = Vec::new();
     let Walked { upto, looked, end } = walk(view, subject, after, reach, |topic, place, record, head| {
         if !wanted(head) {
             return None;
         }
         let (message, content_type) = (decoded::<Message>(&record.value), record.content_type.clone());
-        let bytes = message.body.len();
+        let bytes = size(&message);
         found.push(Found { topic: topic.clone(), place, content_type, message });
         Some(bytes)
     });

@@ -3,8 +3,9 @@
 use coracle_recipes as recipes;
 use coracle_store::command::Transaction;
 use coracle_store::reply::TransactionOutcome;
-use coracle_store::{Action, Outcome};
+use coracle_store::{Action, Key, Level, Operation, Outcome, Refusal, limits};
 
+use crate::refusal::too_large;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
@@ -17,12 +18,45 @@ pub async fn run(
     caller: Caller,
     transaction: Transaction,
 ) -> Result<Done<TransactionOutcome>, Fault> {
-    Done::of(app.propose(caller, Action::Transaction(transaction)).await?)?.and_then(
-        |outcome| match outcome {
-            Outcome::Transaction(done) => Ok(done),
-            other => Err(Fault::odd(&other)),
-        },
-    )
+    let reply = app.propose(caller, Action::Transaction(transaction)).await?;
+    if matches!(reply.result, Err(Refusal::LongAnswer(_))) {
+        return Err(response_too_large().at_revision(reply.revision));
+    }
+    Done::of(reply)?.and_then(|outcome| match outcome {
+        Outcome::Transaction(done) => Ok(done),
+        other => Err(Fault::odd(&other)),
+    })
+}
+
+/// The keys that either branch gets.
+pub fn gets(transaction: &Transaction) -> impl Iterator<Item = &Key> {
+    transaction.then.iter().chain(&transaction.otherwise).filter_map(|operation| match operation {
+        Operation::Get(key) => Some(key),
+        _ => None,
+    })
+}
+
+/// Whether the transaction must not be proposed: its response would be over the limit, and the cluster is below level 7,
+/// where the state machine does not enforce that limit.
+///
+/// # Errors
+/// This node cannot catch up with the leader in time.
+pub async fn is_oversized(app: &App, caller: &Caller, transaction: &Transaction) -> Result<bool, Fault> {
+    /// No key and value together are larger. Only the etcd APIs can write one of more than 1 MiB.
+    const ENTRY_BYTES: usize = 2 * 1024 * 1024;
+    if gets(transaction).count() * ENTRY_BYTES <= limits::TRANSACTION_RESPONSE_BYTES
+        || app.has_level(Level::SEVEN, caller.deadline).await?
+    {
+        return Ok(false);
+    }
+    // A retry of a transaction that was applied gets its first response.
+    Ok(!app.remembers(caller) && app.node.read(|store| store.check_response(transaction).is_err()))
+}
+
+/// The error for a transaction whose response is over the limit.
+#[must_use]
+pub fn response_too_large() -> Fault {
+    too_large("transaction_response_bytes", limits::TRANSACTION_RESPONSE_BYTES as u64, None)
 }
 
 /// What a recipe answered to its operation in a transaction.

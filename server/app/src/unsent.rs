@@ -4,10 +4,14 @@
 //! answers stay here and go out in small pieces; streams that send the same share it. When there is too much, the answer
 //! of which nothing was taken for longest goes. Whoever reads it can have it made again, or learns that it was too slow.
 
+mod packed;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+
+pub use packed::{Packed, Packer, pack};
 
 /// Bodies of at most so many bytes are not counted: a connection has as much room for them anyway.
 pub const SMALL: usize = 64 * 1024;
@@ -75,7 +79,14 @@ impl Unsent {
             id
         };
         drop(held);
-        Rest { unsent: self.clone(), id, at, end }
+        Rest { unsent: self.clone(), id, at, end, is_packed: false }
+    }
+
+    /// Like [`Self::keep`], for [`Packed`] JSON. Positions and sizes count the packed bytes.
+    pub fn keep_packed(self: &Arc<Self>, bytes: Bytes, at: usize) -> Rest {
+        let mut rest = self.keep(bytes, at);
+        rest.is_packed = true;
+        rest
     }
 
     /// Room for more of the body of a request that has `own` bytes already; false if there is none.
@@ -161,6 +172,7 @@ pub struct Rest {
     id: u64,
     at: usize,
     end: usize,
+    is_packed: bool,
 }
 
 impl Rest {
@@ -177,6 +189,11 @@ impl Rest {
             body.taken = taken;
             body.bytes.slice(self.at..self.end.min(self.at + PIECE))
         };
+        if self.is_packed {
+            let (json, taken) = packed::unpack_prefix(&piece);
+            self.at += taken;
+            return Some(Ok(json));
+        }
         self.at += piece.len();
         // A slice would keep all of it for as long as the connection has this piece.
         Some(Ok(Bytes::copy_from_slice(&piece)))

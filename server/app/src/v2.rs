@@ -18,6 +18,8 @@ pub use waiter::{Wait, Waiter, wait};
 
 /// Keys taken under one hold of the state's lock.
 const ROWS: usize = 1_000;
+/// A tree with more bytes of values is built on another thread.
+const BYTES: usize = 1024 * 1024;
 /// How long a read that need not be fresh waits to be so.
 const PATIENCE: Duration = Duration::from_millis(500);
 
@@ -104,7 +106,8 @@ pub async fn read(app: &App, caller: &Caller, read: Read) -> Result<Found, No> {
             tokio::task::yield_now().await;
         }
     }
-    let is_crowd = rows.len() >= ROWS;
+    let is_crowd =
+        rows.len() >= ROWS || rows.iter().map(|(_, record)| record.value.len()).sum::<usize>() > BYTES;
     let grow = move || Tree::new(path, node, &rows);
     let tree = if is_crowd { aside(grow).await } else { grow() };
     Ok(Found { tree, index, is_crowd })

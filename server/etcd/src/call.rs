@@ -1,8 +1,10 @@
 //! ① One call of a method, whichever door it has come by.
 
+use std::any::TypeId;
 use std::ops::Deref;
 
 use bytes::Bytes;
+use coracle_app::look::aside;
 use coracle_app::{Admitted, Caller, Fault, etcd};
 use coracle_store::Revision;
 use tokio::time::Instant;
@@ -11,7 +13,8 @@ use tonic::Status;
 use crate::errors;
 use crate::gate::Guest;
 use crate::gate::exit::Note;
-use crate::wire::{Header, Message};
+use crate::wire::kv::TxnRequest;
+use crate::wire::{Header, Message, count};
 
 /// Of a request that writes, as at etcd.
 pub const WRITE_BYTES: usize = 1536 * 1024;
@@ -30,7 +33,14 @@ pub enum Dialect {
 impl Dialect {
     pub fn read<M: Message>(self, bytes: Bytes) -> Answer<M> {
         match self {
-            Self::Protobuf => M::decode(bytes).map_err(|error| Status::internal(error.to_string())),
+            Self::Protobuf => match count::protobuf_fits::<M>(&bytes) {
+                Some(true) => M::decode(bytes).map_err(|error| Status::internal(error.to_string())),
+                Some(false) => Err(too_many_items::<M>()),
+                None => {
+                    Err(Status::internal("failed to decode Protobuf message: malformed or nested too deeply"))
+                }
+            },
+            Self::Json if !count::json_fits(&bytes) => Err(too_many_items::<M>()),
             Self::Json if bytes.trim_ascii().is_empty() => Ok(M::default()),
             Self::Json => {
                 let value = serde_json::from_slice(&bytes).map_err(|error| error.to_string());
@@ -49,12 +59,30 @@ impl Dialect {
         match self {
             Self::Protobuf => message.encode_to_vec(),
             Self::Json => {
-                let mut out = Vec::with_capacity(256);
+                // Enough for large values in base64, so that the buffer is not copied as it grows.
+                let mut out = Vec::with_capacity(256 + message.encoded_len() / 2 * 3);
                 message.write(&mut out, &[]);
                 out
             }
         }
     }
+
+    /// Like [`Self::write`], but a large message is encoded on another thread. A range can return all the data.
+    pub async fn encode<M: Message>(self, message: M) -> Vec<u8> {
+        if message.encoded_len() <= MESSAGE_BYTES {
+            return self.write(&message);
+        }
+        Box::pin(aside(move || self.write(&message))).await
+    }
+}
+
+fn too_many_items<M: Message>() -> Status {
+    let is_transaction = TypeId::of::<M>() == TypeId::of::<TxnRequest>();
+    errors::invalid(if is_transaction {
+        "too many operations in txn request"
+    } else {
+        "request is too large"
+    })
 }
 
 /// See the module.

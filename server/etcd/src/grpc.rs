@@ -7,7 +7,8 @@ use coracle_app::App;
 use coracle_app::access::Visitor;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use http_body_util::BodyExt;
+use http_body::Frame;
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use tonic::codec::{BufferSettings, Codec, CompressionEncoding, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::server::{Grpc, StreamingService};
 use tonic::{Code, Status, Streaming};
@@ -34,12 +35,39 @@ pub async fn answer(
     let response = grpc.streaming(Service(Some(serving), request.body().load.clone()), request).await;
     let failure =
         Status::from_header_map(response.headers()).map(|status| errors::http_status(status.code()));
-    let mut response = response.map(|body| body.map_err(Into::into).boxed_unsync());
+    let (mut head, body) = response.into_parts();
+    let body = match head.extensions.remove::<Large>() {
+        Some(Large(frames)) => {
+            let frames = stream::iter(frames).map(|bytes| Ok(Frame::data(bytes)));
+            BodyExt::map_err(StreamBody::new(frames.chain(BodyStream::new(body))), Into::into).boxed_unsync()
+        }
+        None => body.map_err(Into::into).boxed_unsync(),
+    };
+    let mut response = Response::from_parts(head, body);
     // What it is counted as: for HTTP it is a success.
     if let Some(failure) = failure {
         response.extensions_mut().insert(failure);
     }
     response
+}
+
+/// The prefix and the bytes of a large response message. They bypass tonic, which would copy them, and which then sends
+/// only the trailers.
+#[derive(Clone)]
+struct Large([Bytes; 2]);
+
+fn large(message: Vec<u8>) -> Answer<tonic::Response<Answers>> {
+    let too_long = |_| {
+        let bytes = message.len();
+        Status::resource_exhausted(format!(
+            "coracle: a response is at most 4 GiB, set a limit on the range bytes={bytes}"
+        ))
+    };
+    // Not compressed, and the length.
+    let prefix = [&[0][..], &u32::try_from(message.len()).map_err(too_long)?.to_be_bytes()].concat();
+    let mut response = tonic::Response::new(stream::empty().boxed());
+    response.extensions_mut().insert(Large([prefix.into(), message.into()]));
+    Ok(response)
 }
 
 /// One call, or why it is refused.
@@ -56,6 +84,7 @@ impl StreamingService<Bytes> for Service {
         let answers = async move {
             let (arrival, app) = serving?;
             Ok(tonic::Response::new(match arrival.serve(Messages { app, stream, load }).await? {
+                Served::One(answer) if answer.len() > MESSAGE_BYTES => return large(answer),
                 Served::One(answer) => stream::iter([Ok(answer)]).boxed(),
                 Served::Stream(answers) => answers,
             }))

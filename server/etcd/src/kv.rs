@@ -23,6 +23,8 @@ pub use asked::{key, keys, lease, writable};
 
 /// Keys and values in one message of a streamed range, in bytes, and one more.
 const CHUNK_BYTES: usize = 1024 * 1024;
+/// A message shares a longer key or value with the state instead of copying it.
+const COPIED_BYTES: usize = 128;
 
 pub async fn range(call: Call, request: RangeRequest) -> Answer<RangeResponse> {
     let query = asked::query(&request)?;
@@ -163,13 +165,30 @@ pub async fn leap(call: Call, request: LeapRequest) -> Answer<Bare> {
     Ok(Bare { header: call.header(revision?) })
 }
 
+/// A key as the owner of its name's bytes.
+struct Name(Key);
+
+impl AsRef<[u8]> for Name {
+    fn as_ref(&self) -> &[u8] {
+        self.0.name()
+    }
+}
+
 pub fn key_value(key: &Key, record: &Record) -> KeyValue {
     KeyValue {
-        key: Bytes::copy_from_slice(key.name()),
+        key: if key.name().len() > COPIED_BYTES {
+            Bytes::from_owner(Name(key.clone()))
+        } else {
+            Bytes::copy_from_slice(key.name())
+        },
         create_revision: record.create_revision.0.cast_signed(),
         mod_revision: record.mod_revision.0.cast_signed(),
         version: record.version.cast_signed(),
-        value: Bytes::copy_from_slice(&record.value),
+        value: if record.value.len() > COPIED_BYTES {
+            Bytes::from_owner(record.value.clone())
+        } else {
+            Bytes::copy_from_slice(&record.value)
+        },
         lease: record.session.map_or(0, |id| id.0.cast_signed()),
     }
 }

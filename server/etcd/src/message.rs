@@ -5,6 +5,7 @@ use std::error::Error;
 use bytes::Bytes;
 use coracle_api::Code;
 use coracle_app::refusal::too_large;
+use coracle_app::unsent::Packed;
 use coracle_app::{App, Fault};
 use futures::{Stream, StreamExt};
 use http::{HeaderValue, StatusCode, header};
@@ -35,6 +36,15 @@ pub fn whole(status: StatusCode, content_type: &'static str, bytes: impl Into<By
 /// An answer whose head goes out now, and each piece when it comes.
 pub fn streamed(content_type: &'static str, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     typed(content_type, StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece)))).boxed_unsync())
+}
+
+/// A response whose JSON is unpacked as the client reads it.
+pub fn packed(app: &App, content_type: &'static str, json: Packed) -> Response {
+    let mut rest = app.unsent.keep_packed(json.bytes, 0);
+    let frames = std::iter::from_fn(move || Some(rest.piece()?.map(Frame::data).map_err(Into::into)));
+    let mut response = typed(content_type, StreamBody::new(futures::stream::iter(frames)).boxed_unsync());
+    response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(json.length));
+    response
 }
 
 /// Say when to come again, if a limit of the caller is the cause of an answer.

@@ -39,7 +39,7 @@ macro_rules! run {
     (once $run:path) => {
         Run::Once(|call, bytes| {
             let dialect = call.dialect;
-            async move { Ok(dialect.write(&$run(call, dialect.read(bytes)?).await?)) }.boxed()
+            async move { Ok(dialect.encode($run(call, dialect.read(bytes)?).await?).await) }.boxed()
         })
     };
     (answers $run:path) => {

@@ -4,6 +4,7 @@
 
 pub mod auth;
 pub mod cluster;
+pub mod count;
 mod json;
 pub mod kv;
 pub mod lease;
@@ -13,9 +14,9 @@ pub mod watch;
 pub use json::{Json, Object, members};
 
 /// See the module.
-pub trait Message: prost::Message + Default + Json {}
+pub trait Message: prost::Message + Default + Json + count::Counted + 'static {}
 
-impl<M: prost::Message + Default + Json> Message for M {}
+impl<M: prost::Message + Default + Json + count::Counted + 'static> Message for M {}
 
 /// A field is its number, its name, its name in JSON if that is another, its type, how prost takes it, and for an enum the
 /// names of its values.
@@ -27,6 +28,16 @@ macro_rules! messages {
         $(#[$doc])*
         pub struct $Message {
             $(#[prost($($kind)*, tag = $tag)] pub $field: $type,)*
+        }
+
+        impl $crate::wire::count::Counted for $Message {
+            #[allow(unused_variables, clippy::match_single_binding, reason = "a message may have no field")]
+            fn list_items(message: &[u8], depth: usize) -> Option<usize> {
+                $crate::wire::count::sum_fields(message, depth, |tag, payload, depth| match tag {
+                    $($tag => <$type as $crate::wire::count::Counted>::list_items(payload, depth),)*
+                    _ => Some(0),
+                })
+            }
         }
 
         impl $crate::wire::Json for $Message {

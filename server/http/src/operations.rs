@@ -41,51 +41,54 @@ pub async fn limits(call: Call) -> Answer {
     let config = &call.edge.config;
     let Status { settings, revision, .. } = cluster::status(&call.edge);
     let quota = settings.quota_bytes;
-    let body = api::Limits {
-        key_bytes_max: limits::KEY_BYTES as u64,
-        value_bytes_max: config.max_value.0,
-        metadata_bytes_max: limits::META_BYTES as u64,
-        body_bytes_max: JSON_BYTES as u64,
-        transaction_operations_max: limits::OPERATIONS as u64,
-        transaction_deletes_max: limits::TRANSACTION_KEYS as u64,
-        list_items_default: ITEMS_DEFAULT,
-        list_items_max: ITEMS_MAX,
-        wait_max: WAIT_MAX,
-        session_ttl_min: Span::from_millis_saturating(*limits::TTL_MS.start()),
-        session_ttl_default: TTL_DEFAULT,
-        session_ttl_max: Span::from_millis_saturating(*limits::TTL_MS.end()),
-        holds_per_session_max: limits::HOLDS as u64,
-        claims_per_hold_max: limits::CLAIMS as u64,
-        waiters_per_object_max: coracle_recipes::lock::WAITERS,
-        waiting_requests_max: config.max_waiters as u64,
-        instances_per_service_max: coracle_recipes::service::INSTANCES,
-        pick_instances_max: crate::services::pick::COUNT_MAX,
-        send_messages_max: queue::BATCH as u64,
-        receive_messages_max: queue::RECEIVE as u64,
-        receive_bytes_max: queue::RECEIVE_BYTES as u64,
-        message_headers_max: queue::HEADERS as u64,
-        publish_messages_max: topic::BATCH as u64,
-        publish_bytes_max: topic::BATCH_BYTES as u64,
-        messages_per_key_max: topic::PER_KEY,
-        subscriptions_per_topic_max: topic::SUBSCRIPTIONS as u64,
-        deliveries_in_flight_max: topic::IN_FLIGHT_MAX,
-        generation_items_max: queue::barrier::ITEMS,
-        generation_ids_max: queue::barrier::DECLARED as u64,
-        parties_per_barrier_max: coracle_recipes::barrier::PARTIES,
-        count_per_latch_max: coracle_recipes::latch::COUNT_MAX,
-        declared_members_max: coracle_recipes::MEMBERS as u64,
-        members_per_group_max: coracle_recipes::group::MEMBERS,
-        slots_per_group_max: coracle_recipes::group::SLOTS,
-        locks_together_max: coracle_recipes::lock::TOGETHER as u64,
-        lock_delay_max: Span::from_millis_saturating(coracle_recipes::lock::DELAY_MS),
-        semaphore_permits_max: coracle_recipes::semaphore::PERMITS,
-        election_value_bytes_max: coracle_recipes::election::VALUE_BYTES as u64,
-        idempotency_key_bytes_max: limits::IDEMPOTENCY_KEY_BYTES as u64,
-        idempotency_retention: Span::from_millis_saturating(limits::IDEMPOTENCY_MS),
-        idempotency_bytes_max: limits::idempotency_bytes(quota),
-        streams_max: config.max_streams as u64,
-        quota_bytes: quota,
-    };
+    let mut body = api::LimitsV2::default();
+    body.key_bytes_max = limits::KEY_BYTES as u64;
+    body.value_bytes_max = config.max_value.0;
+    body.metadata_bytes_max = limits::META_BYTES as u64;
+    body.body_bytes_max = JSON_BYTES as u64;
+    body.transaction_operations_max = limits::OPERATIONS as u64;
+    body.transaction_deletes_max = limits::TRANSACTION_KEYS as u64;
+    body.list_items_default = ITEMS_DEFAULT;
+    body.list_items_max = ITEMS_MAX;
+    body.wait_max = WAIT_MAX;
+    body.session_ttl_min = Span::from_millis_saturating(*limits::TTL_MS.start());
+    body.session_ttl_default = TTL_DEFAULT;
+    body.session_ttl_max = Span::from_millis_saturating(*limits::TTL_MS.end());
+    body.holds_per_session_max = limits::HOLDS as u64;
+    body.claims_per_hold_max = limits::CLAIMS as u64;
+    body.waiters_per_object_max = coracle_recipes::lock::WAITERS;
+    body.waiting_requests_max = config.max_waiters as u64;
+    body.instances_per_service_max = coracle_recipes::service::INSTANCES;
+    body.pick_instances_max = crate::services::pick::COUNT_MAX;
+    body.send_messages_max = queue::BATCH as u64;
+    body.receive_messages_max = queue::RECEIVE as u64;
+    body.receive_bytes_max = queue::RECEIVE_BYTES as u64;
+    body.message_headers_max = queue::HEADERS as u64;
+    body.publish_messages_max = topic::BATCH as u64;
+    body.publish_bytes_max = topic::BATCH_BYTES as u64;
+    body.messages_per_key_max = topic::PER_KEY;
+    body.subscriptions_per_topic_max = topic::SUBSCRIPTIONS as u64;
+    body.deliveries_in_flight_max = topic::IN_FLIGHT_MAX;
+    body.generation_items_max = queue::barrier::ITEMS;
+    body.generation_ids_max = queue::barrier::DECLARED as u64;
+    body.parties_per_barrier_max = coracle_recipes::barrier::PARTIES;
+    body.count_per_latch_max = coracle_recipes::latch::COUNT_MAX;
+    body.declared_members_max = coracle_recipes::MEMBERS as u64;
+    body.members_per_group_max = coracle_recipes::group::MEMBERS;
+    body.slots_per_group_max = coracle_recipes::group::SLOTS;
+    body.locks_together_max = coracle_recipes::lock::TOGETHER as u64;
+    body.lock_delay_max = Span::from_millis_saturating(coracle_recipes::lock::DELAY_MS);
+    body.semaphore_permits_max = coracle_recipes::semaphore::PERMITS;
+    body.election_value_bytes_max = coracle_recipes::election::VALUE_BYTES as u64;
+    body.idempotency_key_bytes_max = limits::IDEMPOTENCY_KEY_BYTES as u64;
+    body.idempotency_retention = Span::from_millis_saturating(limits::IDEMPOTENCY_MS);
+    body.idempotency_bytes_max = limits::idempotency_bytes(quota);
+    body.streams_max = config.max_streams as u64;
+    body.quota_bytes = quota;
+    body.body_items_max = Some(crate::ask::json::shape::ITEMS as u64);
+    body.transaction_response_bytes_max = Some(limits::TRANSACTION_RESPONSE_BYTES as u64);
+    body.transaction_scan_keys_max = Some(limits::TRANSACTION_SCAN_KEYS as u64);
+    body.page_bytes_max = Some(crate::forms::list::PAGE_BYTES as u64);
     Ok(respond::json(StatusCode::OK, revision, &body))
 }
 

@@ -233,7 +233,8 @@ pub async fn list(mut call: Call) -> Answer {
         return Ok(unchanged);
     }
     let names = |view: View<'_>, after: Option<&str>, limit| app::ids(view, &sight, &prefix, after, limit);
-    let mut page = listing.page(&call, &Many { names, show: Shown::by_id, whole: None }).await?;
+    let mut page =
+        listing.page_sized(&call, &Many { names, show: Shown::by_id, whole: None }, body::size).await?;
     app::fill_in(&call.edge, &mut page.items, page.revision).await;
     let sessions = std::mem::take(&mut page.items).into_iter().map(body::session).collect();
     Ok(page.with::<api::Session>(sessions).answer())

@@ -6,22 +6,30 @@ mod parts;
 use std::collections::HashSet;
 
 use coracle_api::{self as api, Code, Problem};
+use coracle_app::look::aside;
 use coracle_app::{refusal, txn as app};
+use coracle_store::access::{Names, Verb};
 use coracle_store::command::Transaction;
 use coracle_store::{Level, limits};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::ask::call::Call;
+use crate::ask::json;
 use crate::say::problem::{Answer, Refused};
 
 /// `POST /v1/txn`
 pub async fn run(mut call: Call) -> Answer {
-    let (txn, bytes) = call.required_json::<api::Txn>(r#"{"then":[{"op":"get","key":"a"}]}"#).await?;
-    if txn.compares.len() > limits::OPERATIONS {
-        return Err(too_many("compares", txn.compares.len()));
-    }
-    if txn.then.len() + txn.otherwise.len() > limits::OPERATIONS {
-        return Err(too_many("operations", txn.then.len() + txn.otherwise.len()));
-    }
+    let bytes = call.json_bytes().await?;
+    let txn: api::Txn = match json::required(&bytes, r#"{"then":[{"op":"get","key":"a"}]}"#) {
+        Err(refused) if refused.0.code == Code::TooLarge => {
+            let lists: Lists = serde_json::from_slice(&bytes).unwrap_or_default();
+            check_lengths(lists.compares.len(), lists.then.len() + lists.otherwise.len())?;
+            return Err(refused);
+        }
+        txn => txn?,
+    };
+    check_lengths(txn.compares.len(), txn.then.len() + txn.otherwise.len())?;
     let words = |branch: &[api::Operation]| branch.iter().map(api::Operation::word).collect::<Vec<_>>();
     let (words, other_words) = (words(&txn.then), words(&txn.otherwise));
     unique(&txn.then)?;
@@ -39,8 +47,38 @@ pub async fn run(mut call: Call) -> Answer {
         otherwise: parts::operations(&call.edge, txn.otherwise)?,
     };
     let caller = call.caller(&bytes)?;
+    if app::is_oversized(&call.edge, &caller, &transaction).await? {
+        // The error reveals something about the size of the values.
+        for key in app::gets(&transaction) {
+            call.demand(|| Verb::Read.on(Names::One(key.clone()))).await?;
+        }
+        return Err(app::response_too_large().into());
+    }
     let done = app::run(&call.edge, caller, transaction).await?;
-    Ok(body::done(&done, if done.outcome.succeeded { &words } else { &other_words }))
+    let is_large = body::value_bytes(&done.outcome) > limits::VALUE_BYTES;
+    let respond = move || body::done(&done, if done.outcome.succeeded { &words } else { &other_words });
+    Ok(if is_large { Box::pin(aside(respond)).await } else { respond() })
+}
+
+/// The lists of a transaction that is too large to parse. Their items take no memory.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Lists {
+    #[serde(rename = "if")]
+    compares: Vec<IgnoredAny>,
+    then: Vec<IgnoredAny>,
+    #[serde(rename = "else")]
+    otherwise: Vec<IgnoredAny>,
+}
+
+fn check_lengths(compares: usize, operations: usize) -> Answer<()> {
+    if compares > limits::OPERATIONS {
+        return Err(too_many("compares", compares));
+    }
+    if operations > limits::OPERATIONS {
+        return Err(too_many("operations", operations));
+    }
+    Ok(())
 }
 
 fn too_many(what: &str, actual: usize) -> Refused {

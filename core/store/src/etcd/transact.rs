@@ -3,11 +3,12 @@
 use super::query::view_at;
 use super::{ANSWER_BYTES, Compare, Found, Keys, Put, Query, Step, Stepped, Target, Transacted, Transaction};
 use crate::ids::{Family, Key};
-use crate::mvcc;
+use crate::level::Level;
 use crate::record::{Cause, ContentType, Record};
 use crate::reply::Refusal;
 use crate::store::State;
 use crate::txn::{Txn, View};
+use crate::{cost, mvcc};
 
 /// What an item of an answer has beside its key and value, in bytes: at most, unless its content type is a long one.
 const ITEM_BYTES: usize = 64;
@@ -28,6 +29,9 @@ enum Chosen<'a> {
 }
 
 pub(super) fn write(txn: &mut Txn<'_>, transaction: &Transaction) -> Result<Transacted, Refusal> {
+    if txn.level() >= Level::SEVEN {
+        cost::check_scans(txn.state, transaction)?;
+    }
     let mut room = Room::new(ANSWER_BYTES);
     let way = choose(txn.state, transaction, &mut room)?;
     take(txn, way, &mut room)
@@ -151,9 +155,12 @@ impl Room {
         Self { left: most, most }
     }
 
-    fn take(&mut self, key: &Key, record: &Record) -> Result<(), Refusal> {
-        let named = record.content_type.name_bytes();
-        let left = self.left.checked_sub(key.as_bytes().len() + record.value.len() + named + ITEM_BYTES);
+    pub(crate) fn take(&mut self, key: &Key, record: &Record) -> Result<(), Refusal> {
+        self.take_value(key, &record.value, &record.content_type)
+    }
+
+    pub(crate) fn take_value(&mut self, key: &Key, value: &[u8], kind: &ContentType) -> Result<(), Refusal> {
+        let left = self.left.checked_sub(key.as_bytes().len() + value.len() + kind.name_bytes() + ITEM_BYTES);
         self.left = left.ok_or(Refusal::LongAnswer(self.most as u64))?;
         Ok(())
     }

@@ -4,6 +4,7 @@ use coracle_store::{Delta, Row, RowSource};
 
 mod access;
 mod commands;
+mod cost;
 mod etcd;
 mod gaps;
 mod golden;

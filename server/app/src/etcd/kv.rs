@@ -7,7 +7,7 @@ use std::sync::Arc;
 use coracle_api::Code;
 use coracle_store::etcd::{Ask, Found, Gathering, Keys, Query, Step, Transacted, Transaction, farthest};
 use coracle_store::gap::{Gap, GapCheck};
-use coracle_store::{Family, Key, Outcome, Record, Revision, Selection, Store};
+use coracle_store::{Family, Key, Level, Outcome, Record, Revision, Selection, Store};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -113,6 +113,11 @@ pub async fn transact(
     if !transaction.has(&|step| !matches!(step, Step::Range(_))) {
         return read(app, &caller, &transaction, is_local).await;
     }
+    // From level 7 the state machine makes this check.
+    app.node.read(|store| {
+        let checked = if store.level() < Level::SEVEN { store.check_scans(&transaction) } else { Ok(()) };
+        checked.map_err(|refusal| refused(&refusal, store.revision()))
+    })?;
     match ask(app, caller, Ask::Transact(transaction)).await? {
         Done { outcome: Outcome::Etcd(done), revision, .. } => Ok((done, revision)),
         other => Err(Fault::odd(&other)),

@@ -11,6 +11,8 @@ use crate::App;
 const COUNTED: usize = 2_000;
 /// Keys looked at before folders are skipped, of which most of them may be in one.
 const AT_ONCE: usize = 32;
+/// A page ends once the names of its folders, which are copies, have this many bytes.
+const FOLDER_BYTES: usize = 8 * 1024 * 1024;
 
 /// Keys that are asked for, by their names.
 #[derive(Debug, Clone)]
@@ -179,7 +181,7 @@ impl List<'_> {
             start = start.max(self.keys.start().to_vec());
             end = end.into_iter().chain(self.keys.end_name()).min();
         }
-        let mut rows = Vec::new();
+        let (mut rows, mut folder_bytes) = (Vec::new(), 0);
         while end.as_ref().is_none_or(|end| *end > start) {
             // One more than there is room for says that there are more.
             let left = (self.limit - rows.len()).max(1);
@@ -191,12 +193,13 @@ impl List<'_> {
                 at: self.at,
             };
             let page = store.range(&range)?;
-            if rows.len() == self.limit && !page.items.is_empty() {
+            if (rows.len() == self.limit || folder_bytes > FOLDER_BYTES) && !page.items.is_empty() {
                 return Ok(Listed { rows, more: true, revision });
             }
             let mut is_folder = false;
             for (key, record) in page.items {
-                let folder = self.folder(key.name()).map(Box::from);
+                let folder = self.folder(key.name()).map(Box::<[u8]>::from);
+                folder_bytes += folder.as_ref().map_or(0, |name| name.len());
                 is_folder = folder.is_some();
                 rows.push(folder.map_or_else(|| Row::Key(key, record), Row::Folder));
                 if is_folder {
@@ -218,7 +221,7 @@ impl List<'_> {
             Keys::Prefix(prefix) => prefix.len(),
             Keys::Range(..) => 0,
         };
-        let found = name.get(from..)?.windows(delimiter.len()).position(|window| window == delimiter)?;
+        let found = memchr::memmem::find(name.get(from..)?, delimiter)?;
         Some(&name[..from + found + delimiter.len()])
     }
 

@@ -18,9 +18,11 @@ use crate::{App, Fault};
 const FEW: usize = 64;
 
 /// The instances of a service that a reader asked for.
-#[derive(Debug)]
 pub struct Instances {
-    pub items: Vec<(String, service::Instance)>,
+    /// Not decoded: a decoded instance with many labels takes twenty times the memory.
+    rows: Vec<Row>,
+    /// Whether one of them has no session.
+    pub has_permanent: bool,
     /// How many of them are healthy.
     pub healthy: usize,
     /// Fewer are than `protect` asks for, so the others are not left out.
@@ -29,20 +31,44 @@ pub struct Instances {
     pub settings: Option<Settings>,
 }
 
+/// An instance that passes a filter, apart from its health.
+struct Match {
+    row: Row,
+    is_healthy: bool,
+    is_wanted: bool,
+    is_permanent: bool,
+}
+
 impl Instances {
     fn of(taken: Taken, filter: &Filter) -> Self {
         let any = Filter { healthy: false, ..filter.clone() };
-        let mut items: Vec<_> =
-            taken.rows.iter().map(Row::read).filter(|(_, instance)| any.admits(instance)).collect();
-        let count = |of: fn(&service::Instance) -> bool| items.iter().filter(|(_, it)| of(it)).count();
-        let healthy = count(service::Instance::is_healthy);
+        let admitted = |row: Row| {
+            let (_, it) = row.read();
+            let (is_healthy, is_wanted, is_permanent) =
+                (it.is_healthy(), it.is_wanted(), it.session().is_none());
+            any.admits(&it).then_some(Match { row, is_healthy, is_wanted, is_permanent })
+        };
+        let mut matches: Vec<_> = taken.rows.into_iter().filter_map(admitted).collect();
+        let healthy = matches.iter().filter(|it| it.is_healthy).count();
+        let wanted = matches.iter().filter(|it| it.is_wanted).count();
         let settings = taken.settings;
-        let degraded =
-            protects(&settings.clone().unwrap_or_default(), healthy, count(service::Instance::is_wanted));
+        let degraded = protects(&settings.clone().unwrap_or_default(), healthy, wanted);
         if filter.healthy {
-            items.retain(|(_, it)| if degraded { it.is_wanted() } else { it.is_healthy() });
+            matches.retain(|it| if degraded { it.is_wanted } else { it.is_healthy });
         }
-        Self { items, healthy, degraded, settings }
+        let has_permanent = matches.iter().any(|it| it.is_permanent);
+        Self {
+            rows: matches.into_iter().map(|it| it.row).collect(),
+            has_permanent,
+            healthy,
+            degraded,
+            settings,
+        }
+    }
+
+    /// The instances with their ids, decoded one at a time.
+    pub fn items(&self) -> impl Iterator<Item = (String, service::Instance)> {
+        self.rows.iter().map(Row::read)
     }
 }
 
@@ -60,16 +86,11 @@ pub async fn read(app: &App, name: &str, filter: Filter) -> One<Option<Instances
     One { shown, revision, is_crowd }
 }
 
-/// The same of all services whose names start with `prefix`, each in the words of `say`, and a revision that all of them
+/// The same of all services whose names start with `prefix`, each with its name, and a revision that all of them
 /// show at least.
-pub async fn all<B: Send + 'static>(
-    app: &App,
-    prefix: &str,
-    filter: &Filter,
-    say: fn(&str, &Instances) -> Vec<B>,
-) -> (Vec<B>, Revision) {
+pub async fn all(app: &App, prefix: &str, filter: &Filter) -> (Vec<(String, Instances)>, Revision) {
     let revision = app.revision();
-    let (mut said, mut last) = (Vec::new(), None::<String>);
+    let (mut found, mut last) = (Vec::new(), None::<String>);
     loop {
         let names = app.node.read(|store| service::names(store.view(), prefix, last.as_deref(), FEW));
         let mut services = Vec::with_capacity(names.len());
@@ -77,13 +98,13 @@ pub async fn all<B: Send + 'static>(
             services.push((name.clone(), take(&app.node, name).await));
         }
         let filter = filter.clone();
-        let say = move || {
-            let say = |(name, taken): (String, Taken)| say(&name, &Instances::of(taken, &filter));
-            services.into_iter().flat_map(say).collect::<Vec<_>>()
+        let filtered = move || {
+            let filtered = |(name, taken): (String, Taken)| (name, Instances::of(taken, &filter));
+            services.into_iter().map(filtered).collect::<Vec<_>>()
         };
-        said.extend(aside(say).await);
+        found.extend(aside(filtered).await);
         if names.len() < FEW {
-            return (said, revision);
+            return (found, revision);
         }
         last = names.into_iter().next_back();
     }

@@ -12,7 +12,7 @@ use crate::follow::{Frame, Next, Source, Stream};
 use crate::read::Freshness;
 use crate::{App, Caller, Fault};
 
-/// Messages, and bytes of bodies, looked for in one go.
+/// Messages, and bytes of their bodies and headers, looked for in one go.
 const BATCH: usize = 256;
 const BATCH_BYTES: usize = 64 * 1024;
 

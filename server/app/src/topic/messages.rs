@@ -210,7 +210,7 @@ impl Page {
                     if first && may_miss { topic::lost(view, subject, None, page.upto, 0) } else { None };
                 (topic::ahead(view, subject, page.upto, reach), gap, view.revision())
             });
-            bytes += ahead.found.iter().map(|found| found.message.body.len()).sum::<usize>();
+            bytes += ahead.found.iter().map(|found| found.message.bytes()).sum::<usize>();
             page.gap = page.gap.or(gap);
             page.found.extend(ahead.found);
             page.upto = ahead.upto;

@@ -49,7 +49,7 @@ pub async fn answer(guest: &Guest, head: &Parts, body: Intake) -> Result<Respons
             let app = app.clone();
             let say = move || {
                 let now = LazyCell::new(|| v2::now(&app));
-                say::json(StatusCode::OK, &Said::tree(&tree, &|| *now))
+                say::large_json(&app, &Said::tree(&tree, &|| *now))
             };
             (if is_crowd { aside(say).await } else { say() }, index)
         }

@@ -3,12 +3,14 @@
 use std::borrow::Cow;
 
 use coracle_api::Instant;
+use coracle_app::App;
+use coracle_app::unsent::Packer;
 use coracle_recipes::v2::{Event, Node, Path, Tree};
 use coracle_store::Timestamp;
 use http::{HeaderName, StatusCode};
 use serde::Serialize;
 
-use crate::message::{Response, whole};
+use crate::message::{Response, packed, whole};
 
 pub const JSON: &str = "application/json";
 pub const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
@@ -101,6 +103,15 @@ pub fn line(body: &impl Serialize) -> Vec<u8> {
 
 pub fn json(status: StatusCode, body: &impl Serialize) -> Response {
     whole(status, JSON, line(body))
+}
+
+/// Like [`json`], for a body that can be as large as the data.
+pub fn large_json(app: &App, body: &impl Serialize) -> Response {
+    let mut out = Packer::with_capacity(256);
+    serde_json::to_writer(&mut out, body).expect("texts and numbers can be written");
+    out.buffer().push(b'\n');
+    let json = out.finish();
+    if json.is_plain() { whole(StatusCode::OK, JSON, json.bytes) } else { packed(app, JSON, json) }
 }
 
 fn is_default<T: Default + PartialEq>(it: &T) -> bool {

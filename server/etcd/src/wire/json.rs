@@ -164,7 +164,11 @@ impl Json for String {
 
 impl Json for Bytes {
     fn write(&self, out: &mut Vec<u8>, _: &[&str]) {
-        quoted(out, &STANDARD.encode(self));
+        out.push(b'"');
+        let start = out.len();
+        out.resize(start + self.len().div_ceil(3) * 4, 0);
+        STANDARD.encode_slice(self, &mut out[start..]).expect("the buffer has the encoded length");
+        out.push(b'"');
     }
 
     /// Of either alphabet, with padding or without, and in the lines that `base64` makes of a long value.

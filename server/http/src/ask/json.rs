@@ -1,6 +1,7 @@
 //! ① JSON bodies, whatever program saved them, and what an empty one means.
 
 mod mistake;
+pub mod shape;
 
 use bytes::Bytes;
 use coracle_api::{Code, Problem, text};
@@ -13,8 +14,6 @@ use crate::ask::body::{JSON_BYTES, check_bare};
 use crate::ask::call::{Call, essence};
 use crate::say::problem::{Answer, bad_body};
 
-/// Brackets within brackets in a JSON body, embedded values included.
-const JSON_DEPTH: usize = 128;
 /// What `curl -d` says of any body.
 const FORM: &str = "application/x-www-form-urlencoded";
 
@@ -31,8 +30,7 @@ impl Call {
         example: &str,
     ) -> Answer<(T, Bytes)> {
         let bytes = self.json_bytes().await?;
-        let empty = || bad_body(format!("the body is empty: a body is required, such as {example}"));
-        Ok((parse(&bytes)?.ok_or_else(empty)?, bytes))
+        Ok((required(&bytes, example)?, bytes))
     }
 
     /// A JSON body that may have a secret, such as the `example`. What is wrong with it is told without any of it.
@@ -71,7 +69,8 @@ impl Call {
         Ok((T::default(), bytes))
     }
 
-    async fn json_bytes(&mut self) -> Answer<Bytes> {
+    /// The bytes of a JSON body, not yet parsed.
+    pub async fn json_bytes(&mut self) -> Answer<Bytes> {
         let bytes = self.read_body("body_bytes", JSON_BYTES).await?;
         check_bare(&self.headers)?;
         match essence(&self.headers).as_deref() {
@@ -99,15 +98,17 @@ impl<T: DeserializeOwned + JsonSchema> JsonBody for T {
     }
 }
 
+/// Parses a body that must not be empty, such as the `example`.
+pub fn required<T: DeserializeOwned + JsonSchema>(bytes: &[u8], example: &str) -> Answer<T> {
+    parse(bytes)?.ok_or_else(|| bad_body(format!("the body is empty: a body is required, such as {example}")))
+}
+
 /// `None` if there is nothing but space.
 fn parse<T: DeserializeOwned + JsonSchema>(bytes: &[u8]) -> Answer<Option<T>> {
     let text = text::decode(bytes).map_err(|why| bad_body(why.to_string()))?;
     match text.trim_ascii_start().as_bytes() {
         [] => return Ok(None),
-        json @ [b'{', ..] if too_deep(json) => {
-            return Err(bad_body(format!("nested too deeply max={JSON_DEPTH}")));
-        }
-        [b'{', ..] => {}
+        json @ [b'{', ..] => shape::check(json)?,
         // A struct can also be read from a list, which is nobody's intention.
         _ => {
             return Err(bad_body(format!(
@@ -122,38 +123,4 @@ fn parse<T: DeserializeOwned + JsonSchema>(bytes: &[u8]) -> Answer<Option<T>> {
     })?;
     reader.end().map_err(|error| bad_body(mistake::broken(&error)))?;
     Ok(Some(value))
-}
-
-fn too_deep(json: &[u8]) -> bool {
-    let (mut depth, mut in_string, mut escaped) = (0usize, false, false);
-    for byte in json {
-        match byte {
-            _ if escaped => escaped = false,
-            b'\\' if in_string => escaped = true,
-            b'"' => in_string = !in_string,
-            b'[' | b'{' if !in_string => {
-                depth += 1;
-                if depth > JSON_DEPTH {
-                    return true;
-                }
-            }
-            b']' | b'}' if !in_string => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-    }
-    false
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn depth_is_counted_outside_of_strings() {
-        let nested = |n: usize| [vec![b'['; n], vec![b']'; n]].concat();
-        assert!(!too_deep(&nested(JSON_DEPTH)));
-        assert!(too_deep(&nested(JSON_DEPTH + 1)));
-        assert!(!too_deep(format!("{{\"a\\\"\":\"{}\"}}", "[".repeat(1000)).as_bytes()));
-        assert!(!too_deep("[]".repeat(1000).as_bytes()));
-    }
 }

@@ -94,10 +94,13 @@ pub async fn list<T: Said>(mut call: Call) -> Answer {
     call.query.done()?;
     listing.settle(&call, &Selection::All, freshness).await?;
     let names = |view: View<'_>, after: Option<&str>, limit| admin::names(view, T::KIND, after, limit);
-    let show = |view: View<'_>, name: &str| Some((name.to_owned(), admin::read::<T>(view, name)?));
-    let mut page = listing.page(&call, &Many { names, show, whole: None }).await?;
+    let show = |view: View<'_>, name: &str| {
+        Some((name.to_owned(), admin::read::<T>(view, name)?, view.get(&T::KIND.key(name))?.value.len()))
+    };
+    let mut page =
+        listing.page_sized(&call, &Many { names, show, whole: None }, |(.., bytes)| *bytes).await?;
     let items = std::mem::take(&mut page.items).into_iter();
-    let items = items.map(|(name, (it, revision))| it.say(&call, &name, revision)).collect();
+    let items = items.map(|(name, (it, revision), _)| it.say(&call, &name, revision)).collect();
     Ok(page.with::<T::Body>(items).answer())
 }
 

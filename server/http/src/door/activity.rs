@@ -308,6 +308,11 @@ impl Open {
                 let (frames, rest) = (futures::stream::empty(), Some(edge.unsent.keep(bytes, 0)));
                 Body::Streamed(axum::body::Body::from_stream(Sent { frames, rest, edge, open: None }))
             }
+            Body::Packed(json) => {
+                response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(json.length));
+                let (frames, rest) = (futures::stream::empty(), Some(edge.unsent.keep_packed(json.bytes, 0)));
+                Body::Streamed(axum::body::Body::from_stream(Sent { frames, rest, edge, open: None }))
+            }
             small => small,
         };
         *response.body_mut() = body;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use axum::body;
 use bytes::Bytes;
-use coracle_app::unsent::TooSlow;
+use coracle_app::unsent::{Packed, TooSlow};
 use futures::Stream;
 use http_body::{Frame, SizeHint};
 
@@ -57,6 +57,8 @@ pub enum Body {
     #[default]
     Empty,
     Whole(Bytes),
+    /// Large JSON. [`crate::door::activity::Open::until_sent`] turns it into a stream that unpacks it.
+    Packed(Box<Packed>),
     Streamed(body::Body),
     /// Only on its way to [`crate::door::activity::Open::until_sent`], which makes it a streamed one.
     Guest(GuestBody),
@@ -87,6 +89,7 @@ impl http_body::Body for Body {
         }
         match std::mem::take(&mut *self) {
             Self::Whole(bytes) if !bytes.is_empty() => Poll::Ready(Some(Ok(Frame::data(bytes)))),
+            Self::Packed(json) => Poll::Ready(Some(Ok(Frame::data(json.unpack())))),
             _ => Poll::Ready(None),
         }
     }
@@ -95,7 +98,7 @@ impl http_body::Body for Body {
         match self {
             Self::Empty => true,
             Self::Whole(bytes) => bytes.is_empty(),
-            Self::Streamed(_) | Self::Guest(_) => false,
+            Self::Packed(_) | Self::Streamed(_) | Self::Guest(_) => false,
         }
     }
 
@@ -103,6 +106,7 @@ impl http_body::Body for Body {
         match self {
             Self::Empty => SizeHint::with_exact(0),
             Self::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Self::Packed(json) => SizeHint::with_exact(json.length as u64),
             Self::Streamed(_) | Self::Guest(_) => SizeHint::default(),
         }
     }

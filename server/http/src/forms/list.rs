@@ -14,11 +14,13 @@ use crate::ask::read::Format;
 use crate::door::message::Response;
 use crate::say::cursor::{self, Cursor};
 use crate::say::problem::{Answer, Refused, bad_query};
-use crate::say::respond;
+use crate::say::{json, respond};
 
 /// Items of a page, unless asked otherwise, and at most.
 pub const ITEMS_DEFAULT: u64 = 100;
 pub const ITEMS_MAX: u64 = 1000;
+/// A page ends with the item that takes it past this size, and its cursor leads to the rest.
+pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
 
 /// `limit`, `cursor` and `revision`: which page of which list.
 pub struct Listing {
@@ -75,7 +77,21 @@ impl Listing {
     }
 
     /// Read the page, a slice at a time, all of one revision.
-    pub async fn page<T, N, S>(&self, call: &Call, many: &Many<N, S>) -> Answer<Listed<T>>
+    pub async fn page<T: Serialize, N, S>(&self, call: &Call, many: &Many<N, S>) -> Answer<Listed<T>>
+    where
+        N: look::Names,
+        S: look::Show<T>,
+    {
+        self.page_sized(call, many, json::size).await
+    }
+
+    /// Like [`Self::page`], for items that are converted before they are serialized. `size` estimates an item's bytes.
+    pub async fn page_sized<T, N, S>(
+        &self,
+        call: &Call,
+        many: &Many<N, S>,
+        size: fn(&T) -> usize,
+    ) -> Answer<Listed<T>>
     where
         N: look::Names,
         S: look::Show<T>,
@@ -84,15 +100,21 @@ impl Listing {
         let mut after =
             after.map_err(|_| bad_query("cursor", "not a cursor of this list"))?.map(str::to_owned);
         let (mut items, mut at, mut left) = (Vec::new(), self.pinned(), self.limit);
+        let mut bytes = 0;
         loop {
             let slice = many.slice(&call.edge, at, after.as_deref(), left).await;
-            let Slice { items: some, more, revision, .. } = slice.map_err(|error| self.gone(error))?;
+            let Slice { items: some, mut more, revision, .. } = slice.map_err(|error| self.gone(error))?;
             left -= some.len();
             for (name, shown) in some {
+                if bytes > PAGE_BYTES {
+                    more = true;
+                    break;
+                }
+                bytes += shown.as_ref().map_or(0, size);
                 items.extend(shown);
                 after = Some(name);
             }
-            if !more || left == 0 {
+            if !more || left == 0 || bytes > PAGE_BYTES {
                 let last = after.filter(|_| more).map(String::into_bytes);
                 return Ok(Listed { items, next_cursor: self.next(revision, last), revision });
             }

@@ -8,6 +8,7 @@ use coracle_api::Span;
 use coracle_app::follow::{self, Begin, OnGap, Write};
 use coracle_app::look::{self, Many};
 use coracle_app::read::Freshness;
+use coracle_app::unsent::Packer;
 use coracle_store::{Event, Revision, Selection, View};
 use serde::Serialize;
 
@@ -126,9 +127,9 @@ impl Scope {
         let Many { names, show, whole } = family;
         let write = |shown: T| -> Write {
             Box::new(move || {
-                let mut out = Vec::new();
+                let mut out = Packer::with_capacity(0);
                 json::to_json(&mut out, &shown);
-                out
+                out.finish().bytes.into()
             })
         };
         let show = move |view: View<'_>, name: &str| show(view, name).map(write);

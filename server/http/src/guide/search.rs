@@ -51,7 +51,10 @@ fn search(words: &str) -> Vec<Section> {
         .flat_map(|(page, text)| sections(page, text))
         .filter_map(|section| {
             let (heading, text) = (section.heading.to_lowercase(), section.text.to_lowercase());
-            let count = |word: &String| 5 * heading.matches(&**word).count() + text.matches(&**word).count();
+            // Preparing a search costs the length of the word, which can be that of the whole URL.
+            let within =
+                |text: &str, word: &str| if word.len() > text.len() { 0 } else { text.matches(word).count() };
+            let count = |word: &String| 5 * within(&heading, word) + within(&text, word);
             let counts: Vec<usize> = words.iter().map(count).collect();
             counts.iter().all(|count| *count > 0).then(|| (counts.iter().sum(), section))
         })

@@ -8,11 +8,8 @@ use coracle_store::{Key, Record, Revision};
 use http::StatusCode;
 
 use crate::door::message::Response;
-use crate::forms::list::Listing;
+use crate::forms::list::{Listing, PAGE_BYTES};
 use crate::say::{json, respond};
-
-/// A page ends early rather than grow beyond this.
-const PAGE_BYTES: usize = 8 * 1024 * 1024;
 
 pub fn written(
     status: StatusCode,
@@ -70,7 +67,7 @@ pub fn listed(listing: &Listing, listed: &Listed, keys_only: bool) -> Response {
     let (mut more, revision) = (listed.more, listed.revision);
     let (mut items, mut folders, mut last) = (Vec::with_capacity(512), Vec::new(), None);
     for row in &listed.rows {
-        if items.len() > PAGE_BYTES {
+        if items.len() + folders.len() > PAGE_BYTES {
             more = true;
             break;
         }
@@ -118,27 +115,35 @@ pub fn counted(count: u64, revision: Revision) -> Response {
     respond::json_bytes(StatusCode::OK, revision, out)
 }
 
-/// The versions of a key, newest last.
-pub fn history(key: &Key, history: &History, next_cursor: Option<&str>) -> Response {
-    let mut items = Vec::with_capacity(512);
-    for version in history.versions.iter().rev() {
-        comma(&mut items);
-        items.extend_from_slice(b"{\"revision\":");
-        json::number(&mut items, version.revision.0);
-        json::member(&mut items, "time");
-        json::to_json(&mut items, &Instant::from_unix_ms(version.time.0));
-        json::member(&mut items, "entry");
-        match &version.record {
-            Some(record) => json::entry(&mut items, key, record, true),
-            None => items.extend_from_slice(b"null"),
+/// The versions of a key, newest last. A page that grows too long leaves its oldest versions to the next one, whose
+/// cursor `before` makes.
+pub fn history(key: &Key, history: &History, before: impl FnOnce(Revision) -> String) -> Response {
+    let (mut items, mut bytes, mut oldest, mut more) = (Vec::new(), 0, None, history.more);
+    for version in &history.versions {
+        // A cursor names a revision, so a page cannot end within one.
+        if bytes > PAGE_BYTES && oldest != Some(version.revision) {
+            more = true;
+            break;
         }
-        items.push(b'}');
+        let mut item = b"{\"revision\":".to_vec();
+        json::number(&mut item, version.revision.0);
+        json::member(&mut item, "time");
+        json::to_json(&mut item, &Instant::from_unix_ms(version.time.0));
+        json::member(&mut item, "entry");
+        match &version.record {
+            Some(record) => json::entry(&mut item, key, record, true),
+            None => item.extend_from_slice(b"null"),
+        }
+        item.push(b'}');
+        (bytes, oldest) = (bytes + item.len() + 1, Some(version.revision));
+        items.push(item);
     }
-    let mut out = Vec::with_capacity(items.len() + 96);
-    out.extend_from_slice(b"{\"items\":[");
-    out.append(&mut items);
-    out.extend_from_slice(b"],\"next_cursor\":");
-    json::to_json(&mut out, &next_cursor);
+    items.reverse();
+    let mut out = Vec::with_capacity(bytes + 256);
+    out.extend_from_slice(b"{\"items\":");
+    json::list(&mut out, &items, |out, item| out.extend_from_slice(item));
+    json::member(&mut out, "next_cursor");
+    json::to_json(&mut out, &oldest.filter(|_| more).map(before));
     json::number_member(&mut out, "compact_revision", history.compacted.0);
     json::number_member(&mut out, "revision", history.revision.0);
     out.push(b'}');

@@ -120,7 +120,5 @@ pub async fn history(mut call: Call, key: Key) -> Answer {
     call.query.done()?;
     call.settle(&Selection::Key(key.clone()), reading).await?;
     let history = app::history(&call.edge, &key, before, usize::try_from(limit).unwrap_or(usize::MAX))?;
-    let oldest = history.versions.last().filter(|_| history.more);
-    let next = oldest.map(|oldest| Cursor { revision: oldest.revision, list, last: Vec::new() }.encode());
-    Ok(body::history(&key, &history, next.as_deref()))
+    Ok(body::history(&key, &history, |revision| Cursor { revision, list, last: Vec::new() }.encode()))
 }

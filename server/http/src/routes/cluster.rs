@@ -5,8 +5,8 @@ use coracle_api::Code::{
     TooManyStreams, WouldLoseQuorum,
 };
 use coracle_api::{
-    Cluster, ClusterSettings, HistoryCompacted, Limits, Member, MemberAdded, Page, SettingsChange, StateHash,
-    Version,
+    Cluster, ClusterSettings, HistoryCompacted, LimitsV2, Member, MemberAdded, Page, SettingsChange,
+    StateHash, Version,
 };
 
 use crate::routes::endpoint::{Content, Endpoint, Family, delete, get, post};
@@ -79,7 +79,7 @@ fn operations_rows() -> Vec<Endpoint> {
     vec![
         get("/", guide::home::show).named("home").says("What this is and how it is, for people.")
             .answers_with(200, TEXT).answers_with(200, Content::Text(HTML)),
-        get("/v1/limits", operations::limits).says("Every limit a client can run into.").answers::<Limits>(200),
+        get("/v1/limits", operations::limits).says("Every limit a client can run into.").answers::<LimitsV2>(200),
         get("/version", operations::version).says("Version of the program and of the API.").answers::<Version>(200),
         get("/livez", operations::livez).says("Whether the process works.")
             .takes(CHECKS).answers_with(200, TEXT).answers_with(503, TEXT),

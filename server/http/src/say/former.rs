@@ -30,6 +30,8 @@ pub fn answer(mut response: Response) -> Response {
     response.map(|body| match body {
         other @ (Body::Empty | Body::Guest(_)) => other,
         Body::Whole(json) => Body::Whole(in_base64(&json).unwrap_or(json)),
+        Body::Packed(json) if with_exact(&json.bytes).is_none() => Body::Packed(json),
+        Body::Packed(json) => in_base64(&json.unpack()).map_or(Body::Packed(json), Body::Whole),
         Body::Streamed(pieces) => {
             let mut begun = BytesMut::new();
             let lines = pieces.into_data_stream().try_filter_map(move |piece| {
@@ -47,9 +49,14 @@ pub fn answer(mut response: Response) -> Response {
     })
 }
 
+/// The JSON as text, if it contains `exact_base64`.
+fn with_exact(json: &[u8]) -> Option<&str> {
+    std::str::from_utf8(json).ok().filter(|text| text.contains(EXACT))
+}
+
 /// With `value_base64` for each `value` that has `exact_base64`; `None` if nothing is to change.
 fn in_base64(json: &[u8]) -> Option<Bytes> {
-    let mut rest = std::str::from_utf8(json).ok().filter(|text| text.contains(EXACT))?;
+    let mut rest = with_exact(json)?;
     let mut out = String::with_capacity(rest.len());
     while let Some((before, from_value)) = rest.split_once(VALUE) {
         // Passed over as a whole: it may have such members itself.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coracle_api::{Instant, Problem, TraceParent};
-use coracle_app::unsent::TooSlow;
+use coracle_app::unsent::{TooSlow, pack};
 use coracle_recipes::{Described, counter, election, group};
 use coracle_store::{Cause, Change, Event, Family, Record, Revision, Session, SessionId, Timestamp, session};
 use futures::{Stream, StreamExt};
@@ -104,7 +104,8 @@ impl Frames {
         self.end();
     }
 
-    /// A `change` frame with the events that `write` accepts; no frame if it accepts none.
+    /// A `change` frame with the events that `write` accepts; no frame if it accepts none. A large frame is
+    /// [packed](coracle_app::unsent::Packed).
     pub fn change(&mut self, change: &Change, mut write: impl FnMut(&mut Vec<u8>, &Event) -> bool) -> bool {
         let body = self.begin("change", Some(change.revision));
         json::number_member(body, "revision", change.revision.0);
@@ -124,6 +125,7 @@ impl Frames {
             } else if let Some(trace) = &trace {
                 json::add_traceparent(body, trace);
             }
+            pack(body, before);
         }
         if body.len() == empty {
             return false;

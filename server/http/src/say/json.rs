@@ -2,6 +2,8 @@
 //!
 //! Tests hold it to the same bytes as the wire types of `coracle-api`.
 
+use std::io;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use coracle_api as api;
@@ -38,10 +40,37 @@ pub fn string(out: &mut Vec<u8>, text: &str) {
 }
 
 /// Append anything that serialises.
-pub fn to_json(out: &mut Vec<u8>, value: &(impl serde::Serialize + ?Sized)) {
+pub fn to_json(out: &mut impl io::Write, value: &(impl serde::Serialize + ?Sized)) {
     // Writing to memory cannot fail, and our types have no maps with odd keys.
     if let Err(error) = serde_json::to_writer(&mut *out, value) {
         tracing::error!(%error, "a value could not be written as JSON");
+    }
+}
+
+/// The length of a value as JSON.
+pub fn size(value: &impl serde::Serialize) -> usize {
+    struct Counter(usize);
+    impl io::Write for Counter {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0 += bytes.len();
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+    let mut counter = Counter(0);
+    to_json(&mut counter, value);
+    counter.0
+}
+
+/// A list whose items are built one at a time while it is serialized.
+pub struct Lazy<F>(pub F);
+
+impl<F: Fn() -> I, I: Iterator<Item: serde::Serialize>> serde::Serialize for Lazy<F> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0())
     }
 }
 

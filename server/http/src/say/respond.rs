@@ -8,6 +8,7 @@ use bytes::Bytes;
 use coracle_api::{self as api, OCTET_STREAM, TEXT};
 use coracle_app::Done;
 use coracle_app::soon::Soon;
+use coracle_app::unsent::Packer;
 use coracle_store::{ContentType, Key, Record, Revision};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use serde::Serialize;
@@ -67,7 +68,21 @@ pub fn pending(response: &mut Response) -> Option<Pending> {
 
 /// A JSON answer from bytes that are JSON.
 pub fn json_bytes(status: StatusCode, revision: Revision, body: Vec<u8>) -> Response {
-    let mut response = Response::new(Body::from(body));
+    json_body(status, revision, Body::from(body))
+}
+
+/// A JSON response whose escapes may be large.
+pub fn json_packed(status: StatusCode, revision: Revision, json: Packer) -> Response {
+    let json = json.finish();
+    json_body(
+        status,
+        revision,
+        if json.is_plain() { Body::Whole(json.bytes) } else { Body::Packed(Box::new(json)) },
+    )
+}
+
+fn json_body(status: StatusCode, revision: Revision, body: Body) -> Response {
+    let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
     // With those that every response gets, the map would otherwise have to grow.
@@ -79,9 +94,9 @@ pub fn json_bytes(status: StatusCode, revision: Revision, body: Vec<u8>) -> Resp
 
 /// A JSON answer.
 pub fn json(status: StatusCode, revision: Revision, body: &impl Serialize) -> Response {
-    let mut bytes = Vec::with_capacity(256);
-    json::to_json(&mut bytes, body);
-    json_bytes(status, revision, bytes)
+    let mut out = Packer::with_capacity(256);
+    json::to_json(&mut out, body);
+    json_packed(status, revision, out)
 }
 
 /// Plain text.

@@ -5,6 +5,7 @@ use coracle_app::service::{Instances, Shown, Summary};
 use coracle_recipes::describe;
 use coracle_recipes::service::{Census, Description, Filter, Instance, Liveness, Settings, Status, told};
 use coracle_store::{Event, Revision, Timestamp};
+use serde::Serialize;
 
 use crate::say::{frame, json, wire};
 
@@ -35,15 +36,28 @@ fn config(settings: &Settings) -> api::ServiceConfig {
     }
 }
 
-pub fn instances(name: String, found: &Instances, revision: Revision) -> api::ServiceInstances {
-    let has_permanent = found.items.iter().any(|(_, it)| it.session().is_none());
-    api::ServiceInstances {
+/// [`api::ServiceInstances`], with items that are built while they are serialized.
+#[derive(Serialize)]
+struct ServiceInstances<I> {
+    name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    config: Option<api::ServiceConfig>,
+    healthy: u64,
+    degraded: bool,
+    items: I,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
+    revision: u64,
+}
+
+pub fn instances(name: String, found: &Instances, revision: Revision) -> impl Serialize {
+    ServiceInstances {
         name,
         config: found.settings.as_ref().map(config),
         healthy: found.healthy as u64,
         degraded: found.degraded,
-        items: found.items.iter().map(|(id, it)| instance(id, it)).collect(),
-        warning: has_permanent.then(|| PERMANENT.to_owned()),
+        items: json::Lazy(|| found.items().map(|(id, it)| instance(&id, &it))),
+        warning: found.has_permanent.then_some(PERMANENT),
         revision: revision.0,
     }
 }

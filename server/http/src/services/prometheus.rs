@@ -4,21 +4,30 @@ use std::collections::BTreeMap;
 
 use coracle_api::{Instance, PrometheusGroup};
 use coracle_app::service::Instances;
+use serde::Serialize;
 
 use super::body;
+use crate::say::json::Lazy;
 
 /// One group an instance.
-pub fn groups(service: &str, found: &Instances) -> Vec<PrometheusGroup> {
-    found.items.iter().map(|(id, it)| group(service, &body::instance(id, it))).collect()
+pub fn groups(services: &[(String, Instances)]) -> impl Serialize {
+    Lazy(move || {
+        services.iter().flat_map(|(service, found)| {
+            found.items().map(|(id, it)| group(service, &body::instance(&id, &it)))
+        })
+    })
 }
 
 fn group(service: &str, it: &Instance) -> PrometheusGroup {
     let mut labels = BTreeMap::new();
+    // The last suffix used for each name that collided, so that the search does not start again at 2.
+    let mut suffixes = BTreeMap::new();
     let mut label = |name: &str, value: &str| {
         let plain = format!("__meta_coracle_{}", name.replace(is_foreign, "_"));
-        let (mut name, mut number) = (plain.clone(), 1);
+        let mut name = plain.clone();
         while labels.contains_key(&name) {
-            number += 1;
+            let number = suffixes.entry(plain.clone()).or_insert(1);
+            *number += 1;
             name = format!("{plain}_{number}");
         }
         labels.insert(name, value.to_owned());

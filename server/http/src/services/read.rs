@@ -34,8 +34,8 @@ pub async fn list(mut call: Call) -> Answer {
     if let Some(revision) = call.ready(SERVICES.selection_under(&prefix)?).await? {
         return Ok(respond::not_modified(revision));
     }
-    let (targets, revision) = app::all(&call.edge, &prefix, &filter, super::prometheus::groups).await;
-    Ok(aside(move || respond::json(StatusCode::OK, revision, &targets)).await)
+    let (services, revision) = app::all(&call.edge, &prefix, &filter).await;
+    Ok(aside(move || respond::json(StatusCode::OK, revision, &super::prometheus::groups(&services))).await)
 }
 
 /// What is asked of one service.
@@ -84,8 +84,8 @@ async fn answer(app: &App, asked: Asked) -> Answer {
     let json = move || match shown {
         // That there are no targets (any more) is an answer: an error would leave the former ones in place.
         _ if for_prometheus => {
-            let targets = shown.map(|instances| super::prometheus::groups(&name, &instances));
-            Ok(respond::json(StatusCode::OK, revision, &targets.unwrap_or_default()))
+            let service = shown.map(|instances| (name, instances));
+            Ok(respond::json(StatusCode::OK, revision, &super::prometheus::groups(service.as_slice())))
         }
         Some(instances) => {
             Ok(respond::json(StatusCode::OK, revision, &body::instances(name, &instances, revision)))

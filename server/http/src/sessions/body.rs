@@ -43,6 +43,15 @@ pub fn session(shown: Shown) -> api::Session {
     }
 }
 
+/// An estimate of the bytes of [`session`] as JSON.
+pub fn size(Shown { session, attached, .. }: &Shown) -> usize {
+    const FIELDS: usize = 64;
+    let Attached { holds, waits, items, keys } = attached;
+    let objects = holds.iter().map(|it| &it.what).chain(waits.iter().map(|it| &it.what)).chain(items);
+    let objects = objects.map(|it| FIELDS + it.name.len() + it.item.as_ref().map_or(0, String::len));
+    session.meta.len() + objects.chain(keys.iter().map(|key| key.as_bytes().len() + 2)).sum::<usize>()
+}
+
 /// How a session is. The log learns of a missed renewal late, and of the next one later still; the leader knows both.
 fn state(session: &Session, valid_for: Option<Duration>) -> SessionState {
     match valid_for {

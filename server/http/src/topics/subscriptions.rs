@@ -41,7 +41,8 @@ pub async fn list(mut call: Call) -> Answer {
     if let Some(unchanged) = listing.ready(&mut call, selection).await? {
         return Ok(unchanged);
     }
-    let mut page = listing.page(&call, &app::list(&subject)).await?;
+    // A subscription has no field that can be large.
+    let mut page = listing.page_sized(&call, &app::list(&subject), |_| 0).await?;
     let listed = std::mem::take(&mut page.items);
     let read = app::count(&call.edge, &subject, page.revision, listing.pinned(), listed).await;
     let items: Vec<_> = read.map_err(|error| listing.gone(error))?.iter().map(body::subscription).collect();

@@ -2,6 +2,7 @@
 
 use coracle_app::Done;
 use coracle_app::txn::recipe_outcome;
+use coracle_app::unsent::Packer;
 use coracle_recipes::{self as recipes, counter, queue, topic};
 use coracle_store::Outcome;
 use coracle_store::reply::TransactionOutcome;
@@ -13,20 +14,31 @@ use crate::say::{json, respond};
 /// `words` say what was asked, one for each result.
 pub fn done(done: &Done<TransactionOutcome>, words: &[&str]) -> Response {
     let Done { revision, replayed, outcome: TransactionOutcome { succeeded, results } } = done;
-    let mut out = Vec::with_capacity(128);
+    let mut body = Packer::with_capacity(128 + value_bytes(&done.outcome));
+    let out = body.buffer();
     out.extend_from_slice(b"{\"succeeded\":");
     out.extend_from_slice(if *succeeded { b"true" } else { b"false" });
-    json::number_member(&mut out, "revision", revision.0);
-    json::member(&mut out, "results");
+    json::number_member(out, "revision", revision.0);
+    json::member(out, "results");
     out.push(b'[');
     for (i, (result, word)) in results.iter().zip(words).enumerate() {
+        let out = body.buffer();
         if i > 0 {
             out.push(b',');
         }
-        write_result(&mut out, word, result);
+        write_result(out, word, result);
     }
-    out.extend_from_slice(b"]}");
-    respond::replayed(respond::json_bytes(StatusCode::OK, *revision, out), *replayed)
+    body.buffer().extend_from_slice(b"]}");
+    respond::replayed(respond::json_packed(StatusCode::OK, *revision, body), *replayed)
+}
+
+/// Bytes of the values that the gets returned.
+pub fn value_bytes(outcome: &TransactionOutcome) -> usize {
+    let bytes = |result: &Outcome| match result {
+        Outcome::Got(_, Some(record)) => record.value.len(),
+        _ => 0,
+    };
+    outcome.results.iter().map(bytes).sum()
 }
 
 fn write_result(out: &mut Vec<u8>, word: &str, result: &Outcome) {

@@ -247,6 +247,10 @@ const ROWS: &[(&str, Shown)] = &[
         "transaction_deletes_max",
         Elsewhere("core/store/tests/store/traps.rs", "fn a_transaction_deletes_so_many_keys_or_none"),
     ),
+    ("body_items_max", Elsewhere("tests/it/cost/input.rs", "fn every_list_and_map_of_a_json_body_filled")),
+    ("page_bytes_max", Elsewhere("tests/it/cost/responses.rs", "fn pages")),
+    ("transaction_response_bytes_max", Elsewhere("core/store/tests/store/cost.rs", "returns_up_to_its")),
+    ("transaction_scan_keys_max", Elsewhere("core/store/tests/store/cost.rs", "scans_up_to_its")),
     ("streams_max", Story(|running, _, most| Box::pin(streams(running, most)))),
     ("quota_bytes", Story(|_, _, _| Box::pin(a_full_store()))),
 ];

@@ -107,7 +107,7 @@ impl Feed {
             } else if bytes.len() <= SMALL {
                 return Some(Ok(bytes.slice(known..)));
             } else {
-                self.begun = Some(Begun { rest: self.edge.unsent.keep(bytes, known), before });
+                self.begun = Some(Begun { rest: self.edge.unsent.keep_packed(bytes, known), before });
                 known = 0;
             }
         }

@@ -1,0 +1,67 @@
+//! The limits on what a transaction returns and scans: enforced from level 7, and checked before proposing below it.
+
+use coracle_store::command::{Precondition, Put, Transaction};
+use coracle_store::etcd::{self, Ask, Keys, Query, Sort, Step};
+use coracle_store::limits::{TRANSACTION_RESPONSE_BYTES, TRANSACTION_SCAN_KEYS, VALUE_BYTES};
+use coracle_store::program::NoProgram;
+use coracle_store::{
+    Action, Attach, Command, ContentType, Level, Operation, Principal, Refusal, Store, Timestamp,
+};
+
+use crate::words::kv;
+
+fn apply(store: &mut Store, action: Action) -> Result<(), Refusal> {
+    let command =
+        Command { principal: Principal("ann".into()), idempotency: None, guards: Vec::new(), action };
+    store.apply(Timestamp(1_000), &command.encode()).result.map(drop)
+}
+
+fn put(key: &str, bytes: usize) -> Operation {
+    Operation::Put(Put {
+        key: kv(key),
+        value: vec![b'x'; bytes].as_slice().into(),
+        content_type: ContentType::Text,
+        attach: Attach::None,
+        precondition: Precondition::None,
+        return_previous: false,
+    })
+}
+
+#[test]
+fn a_transaction_returns_up_to_its_limit_or_changes_nothing() {
+    // Each get counts its key of two bytes, and 64 more.
+    let largest = TRANSACTION_RESPONSE_BYTES / 64 - 66;
+    for level in [Level::SIX, Level::SEVEN] {
+        for bytes in [largest, largest + 1] {
+            let mut store = Store::new(Box::new(NoProgram), level);
+            let then = [vec![put("v", bytes)], vec![Operation::Get(kv("v")); 64]].concat();
+            let transaction = Transaction { conditions: Vec::new(), then, otherwise: Vec::new() };
+            let checked = store.check_response(&transaction);
+            assert_eq!(checked.is_ok(), bytes == largest);
+            let applied = apply(&mut store, Action::Transaction(transaction));
+            assert_eq!(applied, if level == Level::SEVEN { checked } else { Ok(()) });
+            assert_eq!(store.get(&kv("v")).is_some(), applied.is_ok());
+        }
+    }
+}
+
+#[test]
+fn a_transaction_scans_up_to_its_limit_or_changes_nothing() {
+    // Sorting by a value of 1 MiB counts as 4,097 keys.
+    let most = TRANSACTION_SCAN_KEYS / 4_097;
+    for level in [Level::SIX, Level::SEVEN] {
+        for count in [most, most + 1] {
+            let mut store = Store::new(Box::new(NoProgram), level);
+            apply(&mut store, Action::One(put("v", VALUE_BYTES))).unwrap();
+            let all = Query::of(Keys::Range(kv("a"), None));
+            let mut then = vec![Step::Range(Query { sort: Sort::Value, without_values: true, ..all }); count];
+            then.push(Step::Delete(Keys::One(kv("v")), false));
+            let transaction = etcd::Transaction { then, ..etcd::Transaction::default() };
+            let checked = store.check_scans(&transaction);
+            assert_eq!(checked.is_ok(), count == most);
+            let applied = apply(&mut store, Action::Etcd(Ask::Transact(transaction)));
+            assert_eq!(applied, if level == Level::SEVEN { checked } else { Ok(()) });
+            assert_eq!(store.get(&kv("v")).is_none(), applied.is_ok());
+        }
+    }
+}
