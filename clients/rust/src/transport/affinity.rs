@@ -18,6 +18,8 @@ const HEADER: HeaderName = HeaderName::from_static(ClusterIdentity::HEADER);
 /// How long the chosen cluster must be gone before the client returns to one it has left, or goes to an older epoch. Behind a
 /// load balancer, one endpoint can lead to both.
 const GONE: Duration = Duration::from_secs(5);
+/// The same before it returns to the cluster that the chosen one had replaced: the restore was undone, or was a trial.
+const UNDONE: Duration = Duration::from_secs(60);
 /// How many clusters that the client has left are remembered.
 const REMEMBERED: usize = 8;
 
@@ -134,7 +136,7 @@ impl State {
             (other.epoch < chosen.epoch, self.left.iter().any(|it| !it.conflicts_with(other)));
         match (is_older, was_left) {
             // The chosen cluster is its successor.
-            (true, true) => false,
+            (true, true) => is_replaced && missing >= UNDONE,
             (false, false) => is_replaced,
             _ => is_replaced && missing >= GONE,
         }
@@ -203,10 +205,11 @@ mod tests {
     }
 
     #[test]
-    fn an_older_epoch_is_followed_late_and_a_replaced_one_never() {
+    fn an_older_epoch_is_followed_late_and_a_replaced_one_much_later() {
         let (affinity, start, wiped, restored) = (Affinity::new(1), Instant::now(), (1, 0), (2, 7));
         let accepts = |cluster, at| accepts(&affinity, start, cluster, at);
         assert!(accepts(restored, 0) && !accepts(wiped, 1) && accepts(wiped, 6));
-        assert!(accepts((3, 8), 7) && !accepts(wiped, 8) && !accepts(wiped, 1000));
+        assert!(accepts((3, 8), 7) && !accepts(wiped, 8) && !accepts(wiped, 67));
+        assert!(accepts(wiped, 68), "the restore was undone");
     }
 }
