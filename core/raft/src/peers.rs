@@ -205,9 +205,9 @@ impl PeersSeen {
             Some(member) => format!("member {by} ({} at {})", member.name, member.peer),
             None => self.strangers.name(by),
         };
-        let succeeds =
-            theirs.succeeds(network::root(&applied.store, self.cluster), self.epoch(&applied.store));
-        succeeds.then(|| Successor::new(theirs.cluster, theirs.relation == Relation::Replaced, member))
+        let epoch = self.epoch(&applied.store);
+        let succeeds = theirs.succeeds(network::root(&applied.store, self.cluster), epoch);
+        succeeds.then(|| Successor::new(theirs.cluster, theirs.is_declared_for(epoch), member))
     }
 
     /// The least that a member must have of the log. A founder tells where it is once it has some of it, and the membership
@@ -259,7 +259,7 @@ impl Local for PeersSeen {
         let store = &self.shared.read().store;
         let epoch = self.epoch(store);
         let relation = match store.predecessors().iter().find(|it| it.cluster() == peer.cluster) {
-            Some(predecessor) if predecessor.is_declared => Relation::Replaced,
+            Some(predecessor) if predecessor.declared_at.is_some() => Relation::Replaced,
             Some(_) => Relation::Predecessor,
             None => Relation::Unknown,
         };
@@ -269,7 +269,15 @@ impl Local for PeersSeen {
         }
         let (cluster, root) = (self.cluster, network::root(store, self.cluster));
         let is_restored = epoch.is_some() || self.shared.is_epoch_pending();
-        is_restored.then(|| Restored { cluster, root, epoch, relation, founders: self.founders() })
+        let declared_at = store.predecessors().last().and_then(|it| it.declared_at);
+        is_restored.then(|| Restored {
+            cluster,
+            root,
+            epoch,
+            declared_at,
+            relation,
+            founders: self.founders(),
+        })
     }
 
     fn judge(&self, peer: &Hello) -> Result<(), Reject> {

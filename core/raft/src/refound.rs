@@ -138,7 +138,8 @@ async fn found(
     let mut predecessors = Vec::new();
     if founding.replacement != Replacement::Trial {
         predecessors.extend(store.predecessors());
-        predecessors.push(Predecessor::new(position.cluster, founding.replacement == Replacement::Declared));
+        let declared_at = (founding.replacement == Replacement::Declared).then_some(nominal);
+        predecessors.push(Predecessor::new(position.cluster, declared_at));
     }
     let operations = amend.plan(&store);
     let arguments =

@@ -22,15 +22,15 @@ pub(crate) struct Lineage {
 pub struct Predecessor {
     #[n(0)]
     cluster: ByteArray<16>,
-    /// The operator has declared that it is replaced, so its members stop even if they still serve.
+    /// The time of the restore, if the operator declared the replacement. Its members then stop even if they still serve.
     #[n(1)]
-    pub is_declared: bool,
+    pub declared_at: Option<Epoch>,
 }
 
 impl Predecessor {
     #[must_use]
-    pub fn new(cluster: u128, is_declared: bool) -> Self {
-        Self { cluster: cluster.to_be_bytes().into(), is_declared }
+    pub fn new(cluster: u128, declared_at: Option<Epoch>) -> Self {
+        Self { cluster: cluster.to_be_bytes().into(), declared_at }
     }
 
     #[must_use]

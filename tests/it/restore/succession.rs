@@ -157,6 +157,40 @@ async fn a_trial_at_the_address_of_a_stopped_member_does_not_stop_a_live_cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_declared_replacement_stops_only_restores_that_began_before_it() {
+    let mut cluster = started_with_a_key(Cluster::prepare(3)).await;
+    let file = save(&cluster.nodes[0], "sibling.snapshot");
+    cluster.nodes.iter_mut().for_each(Node::kill9);
+    let [first, joined, last] = &mut cluster.nodes[..] else { unreachable!() };
+    let unchosen = last.data().with_extension("unchosen");
+    result(&coracle(["recover", "--from", text(last.data()), "--data", text(&unchosen)]));
+    recover(first, "old", &[]).await;
+    for node in [&mut *joined, &mut *last] {
+        lose(node);
+        node.clear_arguments();
+        node.add(&["--join", &first.url()]);
+        node.restart().await;
+    }
+
+    lose(last);
+    put(first, "without-the-last").await;
+    fs::rename(unchosen, last.data()).unwrap();
+    last.clear_arguments();
+    last.restart().await;
+    for node in [&*first, &*joined] {
+        logs(node, "This cluster was serving, so it continues").await;
+    }
+
+    // The backup is of the original cluster, so it does not name the recovered one.
+    lose(last);
+    result(&restore(&file, last, &["--replace"]));
+    last.restart().await;
+    for node in [first, joined] {
+        stops_as_replaced(node).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lost_members_of_the_previous_release_stop_as_removed() {
     let Some(binary) = Release::V0_1_1.binary() else { return };
     let mut cluster = Cluster::prepare(3);

@@ -100,6 +100,7 @@ impl Reject {
                 out.put_u128_le(restored.cluster);
                 out.put_u128_le(restored.root);
                 out.put_u64_le(restored.epoch.map_or(0, |epoch| epoch.0));
+                out.put_u64_le(restored.declared_at.map_or(0, |epoch| epoch.0));
                 out.put_u8(restored.relation as u8);
                 put_text(out, &restored.founders);
             }
@@ -121,6 +122,7 @@ impl Reject {
                 cluster: input.u128()?,
                 root: input.u128()?,
                 epoch: Some(Epoch(input.u64()?)).filter(|epoch| epoch.0 > 0),
+                declared_at: Some(Epoch(input.u64()?)).filter(|epoch| epoch.0 > 0),
                 relation: match input.u8()? {
                     0 => Relation::Unknown,
                     1 => Relation::Predecessor,

@@ -12,6 +12,8 @@ pub struct Restored {
     pub root: u128,
     /// `None` until its first leader has begun the epoch.
     pub epoch: Option<Epoch>,
+    /// The time of the restore, if the operator declared it a replacement.
+    pub declared_at: Option<Epoch>,
     pub relation: Relation,
     /// As in [`Reject::ForeignCluster`].
     pub founders: String,
@@ -37,6 +39,13 @@ impl Restored {
     #[must_use]
     pub fn succeeds(&self, root: u128, epoch: Option<Epoch>) -> bool {
         self.relation != Relation::Unknown || (self.root == root && epoch.is_some() && self.epoch > epoch)
+    }
+
+    /// Whether a cluster that it [succeeds](Self::succeeds), and that has this epoch, must stop even if it serves. A
+    /// declaration does not cover a cluster that began later, such as the chosen one of several recovered directories.
+    #[must_use]
+    pub fn is_declared_for(&self, epoch: Option<Epoch>) -> bool {
+        self.relation == Relation::Replaced || (epoch.is_some() && self.declared_at > epoch)
     }
 
     /// The closest reason that releases 0.1.0 and 0.1.1 understand.

@@ -15,7 +15,7 @@ fn only_the_first_entry_after_a_restore_begins_an_epoch() {
     begin(&mut store, 50);
     assert_eq!((store.epoch(), store.restored_epoch()), (Epoch::FIRST, None), "it was not restored");
 
-    let predecessors = vec![Predecessor::new(u128::MAX, true), Predecessor::new(7, false)];
+    let predecessors = vec![Predecessor::new(u128::MAX, Some(Epoch(9))), Predecessor::new(7, None)];
     store.prepare_restore(Epoch(100), predecessors.clone(), Vec::new());
     let mut loader = Loader::new(Box::new(NoProgram));
     for row in store.rows() {
