@@ -1,0 +1,158 @@
+//! The settings of a client, and its construction.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use coracle_api::auth::{Login, Secret};
+
+use super::{Builder, Coracle};
+use crate::endpoint::base_url;
+use crate::tls::Tls;
+use crate::transport::{Contact, Credentials, ENDLESS, Rotation, Routes, Source, Transport};
+use crate::{Error, TlsOptions};
+
+impl Builder {
+    /// Add base URLs such as `http://127.0.0.1:7070`; a comma separates several in one text.
+    #[must_use]
+    pub fn endpoints<I>(mut self, endpoints: I) -> Self
+    where
+        I: IntoIterator,
+        I::Item: Into<String>,
+    {
+        for endpoint in endpoints {
+            let text: String = endpoint.into();
+            self.endpoints
+                .extend(text.split(',').map(|url| url.trim().to_owned()).filter(|url| !url.is_empty()));
+        }
+        self
+    }
+
+    #[must_use]
+    pub fn tls(mut self, tls: TlsOptions) -> Self {
+        self.tls = tls;
+        self
+    }
+
+    /// Send `Authorization: Bearer`. Space and line ends around the token are no part of it.
+    #[must_use]
+    pub fn bearer(mut self, token: impl Into<String>) -> Self {
+        let token = token.into().trim_start_matches('\u{feff}').trim().to_owned();
+        self.source = Some(Source::Token(Secret(token)));
+        self
+    }
+
+    /// Send the token that this file holds. It is read again when its token is refused, so it can be replaced.
+    #[must_use]
+    pub fn token_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.source = Some(Source::File(file.into()));
+        self
+    }
+
+    /// Log in before the first call, and again whenever that login has ended.
+    #[must_use]
+    pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        self.source = Some(Source::Password(Login { user: user.into(), password: Secret(password.into()) }));
+        self
+    }
+
+    /// Like [`Builder::password`], with the password in a file that is reread for each login, so it can be replaced.
+    #[must_use]
+    pub fn password_file(mut self, user: impl Into<String>, file: impl Into<PathBuf>) -> Self {
+        self.source = Some(Source::PasswordFile { user: user.into(), file: file.into() });
+        self
+    }
+
+    /// Calls `report` with the reason when credentials from a file stop being accepted and the file holds no others yet.
+    #[must_use]
+    pub fn on_rejected(mut self, report: fn(&str)) -> Self {
+        self.on_rejected = Some(report);
+        self
+    }
+
+    /// Time for a call with all its retries; 30 s if not set. Waits come on top.
+    #[must_use]
+    pub fn deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = deadline.min(ENDLESS);
+        self
+    }
+
+    /// Until a node has been reached once, fail within a second if nobody listens at any endpoint. If not set, a call
+    /// waits until its deadline for a node to start. Restarts after the first contact are ridden out either way.
+    #[must_use]
+    pub fn fail_fast(mut self, fail_fast: bool) -> Self {
+        self.fail_fast = fail_fast;
+        self
+    }
+
+    /// Be told the reason, once, if no node has ever been reached and a call goes on trying. Also called when an
+    /// endpoint is skipped because it belongs to another cluster.
+    #[must_use]
+    pub fn on_waiting(mut self, tell: fn(&str)) -> Self {
+        self.on_waiting = Some(tell);
+        self
+    }
+
+    /// Set a function that receives the token's expiry time when that is near: within a week and in the last third of the
+    /// token's lifetime, or during the overlap after a rotation. It is called for every such response, and never for a login.
+    #[must_use]
+    pub fn on_token_expiry(mut self, warn: fn(coracle_api::Instant)) -> Self {
+        self.on_token_expiry = Some(warn);
+        self
+    }
+
+    /// Time for one attempt, after which the next node is tried; 6 s if not set. Waits come on top.
+    #[must_use]
+    pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.attempt_timeout = timeout.min(ENDLESS);
+        self
+    }
+
+    /// Only look, and take what the answering node has: that needs no leader, and may be old. A change is refused with
+    /// [`Error::Invalid`], because it might rest on what was read.
+    #[must_use]
+    pub fn stale(mut self, stale: bool) -> Self {
+        self.stale = stale;
+        self
+    }
+
+    /// Make no calls: each returns [`Error::Shown`] with the curl command that would do the same.
+    #[must_use]
+    pub fn show_only(mut self, show_only: bool) -> Self {
+        self.show_only = show_only;
+        self
+    }
+
+    /// # Errors
+    /// A URL is malformed, there is none, or the TLS files or the token cannot be used.
+    pub fn build(self) -> Result<Coracle, Error> {
+        if self.endpoints.is_empty() {
+            return Err(Error::Invalid(
+                "at least one endpoint is needed, a URL such as http://127.0.0.1:7070".to_owned(),
+            ));
+        }
+        let endpoints = self.endpoints.iter().map(|text| base_url(text)).collect::<Result<Vec<_>, _>>()?;
+        let https = endpoints.iter().any(|url| url.starts_with("https:"));
+        let tls = Tls::load(self.tls, https).map_err(|error| Error::Tls(error.0))?;
+        let transport = Transport {
+            affinity: Arc::new(crate::transport::Affinity::new(endpoints.len())),
+            routes: Routes::new(endpoints, tls, self.attempt_timeout.min(Duration::from_secs(3))),
+            attempt_timeout: self.attempt_timeout,
+            credentials: self.source.map(Credentials::new).transpose()?.map(Arc::new),
+            show_only: self.show_only,
+            stale: self.stale,
+            forgotten: AtomicU64::new(0),
+            contact: Contact::new(self.fail_fast, self.on_waiting),
+            rotation: Rotation::new(self.on_rejected),
+            on_token_expiry: self.on_token_expiry,
+        };
+        Ok(Coracle {
+            transport: Arc::new(transport),
+            under_way: Arc::default(),
+            last_calls: Arc::default(),
+            deadline: self.deadline,
+            trace: None,
+        })
+    }
+}
