@@ -174,6 +174,20 @@ async fn a_ready_node_has_its_new_addresses_recorded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_only_voter_is_ready_while_its_learner_is_down() {
+    let mut cluster = Cluster::start(1).await;
+    let url = cluster.nodes[0].url();
+    let mut learner = Node::new("n2", cluster.folder()).with(&["--join", &url, "--learner"]);
+    learner.restart().await;
+    learner.kill9();
+    let voter = &mut cluster.nodes[0];
+    voter.terminate().await;
+    voter.move_to("127.0.0.1");
+    voter.restart().await;
+    voter.http().get("/readyz").expect(200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_joining_voter_is_ready_only_after_its_promotion() {
     let cluster = Cluster::start(1).await;
     let mut new = Node::new("n2", cluster.folder()).with(&["--join", &cluster.nodes[0].url()]);

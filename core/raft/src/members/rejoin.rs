@@ -54,7 +54,10 @@ impl Inner {
                 new.peer, new.client
             ));
         }
-        (self.board.listens_elsewhere() && !self.is_found_where_known()).then(|| {
+        // The only voter serves without its learners, so it does not wait for one that is down.
+        let can_be_reached = membership.membership().voter_ids().any(|id| id != self.id)
+            || self.peers.ids().into_iter().any(|id| self.peers.at(id).is_some());
+        (can_be_reached && self.board.listens_elsewhere() && !self.is_found_where_known()).then(|| {
             format!("no member has reached this node at its recorded peer address yet peer={}", recorded.peer)
         })
     }
