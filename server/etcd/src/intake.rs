@@ -35,10 +35,13 @@ impl Load {
     /// Reserves memory for a request that has to wait. From now on, every byte of its body counts.
     pub fn enqueue(&self, app: &App) -> Result<(), Fault> {
         let taken_in = &mut self.lock().1;
-        if taken_in.is_some() || taken_in.insert(TakenIn::nothing(app.unsent.clone())).take_in(QUEUED_BYTES) {
+        if taken_in.is_some()
+            || (app.unsent.has_room_to_queue()
+                && taken_in.insert(TakenIn::nothing(app.unsent.clone())).take_in(QUEUED_BYTES))
+        {
             return Ok(());
         }
-        Err(Fault::new(Code::Overloaded, "queued requests exceed --max-unsent"))
+        Err(Fault::new(Code::Overloaded, "queued requests exceed three quarters of --max-unsent"))
     }
 
     /// False if there is no room for large bodies.

@@ -92,12 +92,13 @@ where
             let Some((request, mut responder)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
             // A request that is already canceled costs no task.
             if responder.poll_reset(&mut Context::from_waker(Waker::noop())).is_pending() {
+                let is_head = request.method() == http::Method::HEAD;
                 let request = request.map(|body| {
                     let (inbox, pump) = Inbox::new(body);
                     pumps.extend(pump);
                     Incoming::Http2(inbox)
                 });
-                tokio::spawn(response::send(Box::pin(handler(request)), responder));
+                tokio::spawn(response::send(Box::pin(handler(request)), responder, is_head));
             }
         }
         while let Poll::Ready(Some(())) = pumps.poll_next_unpin(context) {}

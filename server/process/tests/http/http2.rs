@@ -228,3 +228,58 @@ async fn an_invalid_authority_is_named_unless_the_request_is_grpc() {
     };
     assert!(body.contains("not a host with an optional port"), "{body}");
 }
+
+#[tokio::test]
+async fn a_response_to_head_has_no_body() {
+    let running = start(|_| {}).await;
+    let mut client = connect(&running, 1 << 30).await;
+    for (stream, path) in [(1, "/health"), (3, "/readyz/linearizable_read"), (5, "/v3/kv/range")] {
+        client.send(&head(END_STREAM, stream, "HEAD", path, "localhost", &[])).await;
+        let response = next_of(&mut client, |id| id == stream).await;
+        assert_eq!((response.kind, response.flags & END_STREAM), (HEADERS, END_STREAM), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_full_queue_does_not_abort_a_large_response() {
+    let running = start(|config| {
+        (config.max_requests, config.request_timeout) = (1, PATIENCE.into());
+        config.max_unsent = Some("2MiB".parse().unwrap());
+    })
+    .await;
+    running.expect(201, "PUT", "/v1/kv/k", vec![b'x'; 400_000]).await;
+    let range = |stream, key| {
+        let message = frame(DATA, END_STREAM, stream, &[0, 0, 0, 0, 3, 0x0a, 1, key]);
+        [grpc(stream, "/etcdserverpb.KV/Range"), message].concat()
+    };
+    let mut client = connect(&running, 1_000).await;
+    client.send(&range(1, b'k')).await;
+    while next_of(&mut client, |id| id == 1).await.kind != DATA {}
+
+    let mut stalled = Client::connect(running.address).await;
+    let put = crate::client::request("PUT", "/v1/kv/b", &[("Expect", "100-continue")], b"x");
+    stalled.send(&put[..put.len() - 1]).await;
+    stalled.fill().await;
+    client.send(&(1..400).flat_map(|n| range(2 * n + 1, b'x')).collect::<Vec<_>>()).await;
+    // The first rejection shows that the queue is full.
+    while next_of(&mut client, |id| id > 1).await.kind != HEADERS {}
+
+    client.send(&frame(WINDOW_UPDATE, 0, 1, &(1_u32 << 20).to_be_bytes())).await;
+    let last = loop {
+        let frame = next_of(&mut client, |id| id == 1).await;
+        if frame.kind != DATA {
+            break frame;
+        }
+    };
+    assert_eq!(last.kind, HEADERS, "the response ends with trailers");
+}
+
+/// The next frame on one of the wanted streams.
+async fn next_of(client: &mut Client, is_wanted: impl Fn(u32) -> bool) -> Frame {
+    loop {
+        let frame = next_served(client).await;
+        if is_wanted(frame.stream) {
+            return frame;
+        }
+    }
+}

@@ -17,6 +17,7 @@ use crate::door::message::{Body, Response};
 pub async fn send(
     mut handler: impl Future<Output = Result<Response, Gone>> + Unpin,
     mut responder: SendResponse<Bytes>,
+    is_head: bool,
 ) {
     let outcome = poll_fn(|context| match Pin::new(&mut handler).poll(context) {
         Poll::Pending => responder.poll_reset(context).map(|_| Err(Gone)),
@@ -31,7 +32,7 @@ pub async fn send(
     if let Ok(date) = HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now())) {
         head.headers.insert(header::DATE, date);
     }
-    let is_empty = body.is_end_stream();
+    let is_empty = is_head || body.is_end_stream();
     if let Some(length) = body.size_hint().exact().filter(|_| !is_empty) {
         head.headers.entry(header::CONTENT_LENGTH).or_insert(length.into());
     }
