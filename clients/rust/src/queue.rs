@@ -204,7 +204,7 @@ impl IntoFuture for Receive<Queue> {
         Box::pin(async move {
             let Self { source: queue, terms } = self;
             let (received, since) = queue.inbox().receive(&terms, Vec::new(), |_: &Received| {}).await?;
-            let job = |item| Job::new(queue.clone(), item, terms.visibility, since);
+            let job = |item| Job::new(queue.clone(), item, received.revision, terms.visibility, since);
             Ok(received.items.into_iter().map(job).collect())
         })
     }

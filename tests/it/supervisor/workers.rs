@@ -159,3 +159,11 @@ async fn deleting_a_message_stops_its_command_before_the_next_renewal() {
     assert!(is_gone(step));
     assert!(scene.read("said").contains("the message was deleted"));
 }
+
+#[tokio::test]
+async fn a_command_that_acknowledges_its_message_runs_until_the_next_renewal() {
+    let scene = scene().await;
+    scene.script("acking", "coracle queue ack q $CORACLE_RECEIPT && sleep 3.5 && echo finished >result");
+    scene.run("coracle queue work q --once --visibility 1h -- ./acking").await;
+    assert_eq!(scene.read("result"), "finished\n");
+}

@@ -27,7 +27,7 @@ const LAST_RETRY: Duration = Duration::from_mins(1);
 const ASKING: Duration = Duration::from_secs(1);
 
 /// A command that runs longer than this has its message watched. It is also the time that a command gets to exit after its
-/// message is gone, because it may have acknowledged the message itself.
+/// message is deleted, because it may have deleted the message itself.
 const SHORT_JOB: Duration = Duration::from_secs(1);
 
 /// Work on one message. Only what makes further work senseless is a failure. With `--once` that of the command is, too.
@@ -39,7 +39,7 @@ pub async fn work_on(
 ) -> Result<(), Failure> {
     let end = match run(queue, &job, work, &mut orders).await {
         Ok(Some(end)) => end,
-        Ok(None) => return lost(&job, work, "the message was deleted or acknowledged"),
+        Ok(None) => return lost(&job, work, "the message was deleted"),
         Err(failure) => {
             settle(queue, &job, Some(&uncounted(NOT_STARTED)), &mut orders).await;
             return Err(failure);
@@ -76,7 +76,7 @@ fn lost(job: &Job, work: &Work, reason: &str) -> Result<(), Failure> {
     if work.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) }
 }
 
-/// Runs the command to its end. Returns `None` if it was killed because its message has left the queue.
+/// Runs the command to its end. Returns `None` if it was killed because its message was deleted.
 async fn run(
     queue: &Queue,
     job: &Job,
@@ -94,15 +94,15 @@ async fn run(
         .grace(work.grace.into())
         .start()
         .await?;
-    let mut removed = Box::pin(async {
+    let mut deleted = Box::pin(async {
         tokio::time::sleep(SHORT_JOB).await;
-        job.removed().await;
+        job.deleted().await;
         tokio::time::sleep(SHORT_JOB).await;
     });
     loop {
         tokio::select! {
             end = running.ended() => return Ok(Some(end)),
-            () = &mut removed => {
+            () = &mut deleted => {
                 running.pass_on(Signal::SIGKILL);
                 running.ended().await;
                 return Ok(None);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coracle_api::queue::{Message, Received};
-use coracle_api::{Code, Span};
+use coracle_api::Span;
+use coracle_api::queue::{Message, MessageState, Received};
 use futures::StreamExt;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -25,6 +25,8 @@ const VISIBILITY: Duration = Duration::from_secs(30);
 pub struct Job {
     queue: Queue,
     message: Message,
+    /// The revision of the response that delivered it.
+    revision: u64,
     lost: watch::Receiver<Option<LossReason>>,
     /// The end of its visibility, as last renewed.
     until: watch::Receiver<Moment>,
@@ -33,7 +35,13 @@ pub struct Job {
 }
 
 impl Job {
-    pub(super) fn new(queue: Queue, message: Message, asked: Option<Duration>, since: Moment) -> Self {
+    pub(super) fn new(
+        queue: Queue,
+        message: Message,
+        revision: u64,
+        asked: Option<Duration>,
+        since: Moment,
+    ) -> Self {
         let (tell, lost) = watch::channel(None);
         let (renewed, until) = watch::channel(since + visibility(&message, asked).unwrap_or_default());
         let (refused, refusal) = watch::channel(None);
@@ -47,7 +55,7 @@ impl Job {
             }
             _ => None,
         };
-        Self { queue, message, lost, until, refusal, keeper }
+        Self { queue, message, revision, lost, until, refusal, keeper }
     }
 
     #[must_use]
@@ -96,22 +104,42 @@ impl Job {
         }
     }
 
-    /// Resolves when the message has left its queue, because it was deleted or acknowledged. [`Job::lost`] notices that only at
-    /// the next renewal. This keeps a watch open, and never resolves if the watch is denied.
-    pub async fn removed(&self) {
+    /// Resolves when the message is deleted during this delivery. [`Job::lost`] notices that only at the next renewal.
+    /// This keeps a watch open. It never resolves if the message is acknowledged, or if the watch is denied.
+    pub async fn deleted(&self) {
+        if self.is_deleted().await != Some(true) {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Waits until the message leaves the queue. `None` if a watch ends first.
+    async fn is_deleted(&self) -> Option<bool> {
         let call = Call::get(self.queue.message_path(&self.message.id));
-        let mut watch = WatchBuilder::<Message>::new(self.queue.client.clone(), call).from_snapshot();
-        while let Some(update) = watch.next().await {
-            match update {
-                Ok(Update::Snapshot { items, first: true, more: false, .. }) if items.is_empty() => return,
-                Ok(Update::Change { events, .. }) if events.iter().any(|event| event.op == "removed") => {
-                    return;
+        let mut message = WatchBuilder::<Message>::new(self.queue.client.clone(), call).after(self.revision);
+        let removed_at = loop {
+            if let Update::Change { revision, events, .. } = message.next().await?.ok()?
+                && events.iter().any(|event| event.op == "removed")
+            {
+                break revision;
+            }
+        };
+        drop(message);
+        // An acknowledgement is also `removed`. Only the watch of messages in flight reports why the delivery ended.
+        let mut in_flight = self.queue.watch_messages(Some(MessageState::InFlight)).after(removed_at - 1);
+        loop {
+            match in_flight.next().await?.ok()? {
+                Update::Change { events, .. } => {
+                    return Some(events.iter().any(|event| {
+                        event.item.as_ref() == Some(&self.message.id)
+                            && event.cause.as_deref() == Some("broken")
+                    }));
                 }
-                Err(error) if error.code() == Some(Code::MessageNotFound) => return,
+                Update::Synced { revision } | Update::Progress { revision } if revision >= removed_at => {
+                    return None;
+                }
                 _ => {}
             }
         }
-        std::future::pending::<()>().await;
     }
 
     /// It is done: never delivered again.
