@@ -4,7 +4,7 @@
 //! record, so revoking or replacing the token ends both.
 
 use super::change::{all, end_tokens, keep};
-use super::{Denial, Digest, Kind, Privilege, Token, decoded};
+use super::{Basis, Denial, Digest, Kind, Privilege, Token, decoded};
 use crate::command::Principal;
 use crate::ids::{Key, Millis};
 use crate::record::Cause;
@@ -29,6 +29,16 @@ fn read(txn: &Txn<'_>, key: &Key) -> Option<Token> {
 
 fn check_unused(txn: &Txn<'_>, digest: &Digest) -> Result<(), Denial> {
     txn.state.policy.bearer(digest).map_or(Ok(()), |_| Err(Denial::Other(Kind::Login, "".into())))
+}
+
+/// An access token must not create or revoke its user's other tokens. The node that takes the request checks this too, but
+/// its state may be older: a rotation can remove a secret and bring it back.
+fn check_no_access_token(txn: &Txn<'_>) -> Result<(), Denial> {
+    let Some(Basis::Token(digest)) = &txn.state.basis else { return Ok(()) };
+    match txn.state.policy.bearer(digest).and_then(|it| Kind::of(&it.key)) {
+        Some((Kind::Login, _)) => Ok(()),
+        _ => Err(Denial::Lacks(super::Need::everything())),
+    }
 }
 
 pub(super) fn rotate(
@@ -70,6 +80,7 @@ pub(super) fn issue(
     digest: Digest,
     ttl: Millis,
 ) -> Result<(), Denial> {
+    check_no_access_token(txn)?;
     let user = who.user_name().filter(|_| txn.state.policy.knows(who)).ok_or(Denial::Stranger)?;
     let (key, made) = (own_key(user, label), txn.now());
     revoke_where(txn, user, |token| token.expires <= Some(made));
@@ -88,6 +99,7 @@ pub(super) fn issue(
 }
 
 pub(super) fn revoke(txn: &mut Txn<'_>, who: &Principal, label: &str) -> Result<(), Denial> {
+    check_no_access_token(txn)?;
     let user = who.user_name().ok_or(Denial::Stranger)?;
     let key = own_key(user, label);
     if read(txn, &key).is_none_or(|token| token.issuer.as_deref() != Some(user)) {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use coracle_store::access::{
-    Change, Denial, Kind, LOGINS, Limits, Names, Password, Privilege, Rights, Role, Rule, User, Verb,
+    Basis, Change, Denial, Kind, LOGINS, Limits, Names, Need, Password, Privilege, Rights, Role, Rule, User,
+    Verb,
 };
 use coracle_store::command::{Delete, Precondition, Put};
 use coracle_store::limits::KEY_OVERHEAD;
@@ -214,6 +215,22 @@ fn privileges_and_self_service_start_at_level_seven_and_survive_a_restart() {
             [old, new].map(|digest| restarted(&store).policy().bearer(&digest).and_then(|it| it.expires));
         assert_eq!(ends, [10, 100].map(|end| expected.is_ok().then_some(Timestamp(end))));
     }
+}
+
+#[test]
+fn a_login_manages_the_users_own_tokens_but_an_access_token_does_not() {
+    let mut store = closed(Level::NEWEST).0;
+    let [login, token, copy] = [1, 2, 3].map(|byte| [byte; 32].into());
+    let mut change = |basis, change| {
+        let action = Action::Proven(basis, Box::new(Action::Access(vec![change])));
+        apply(&mut store, Principal::user("root"), action)
+    };
+    change(Basis::Password(password().salt), Change::Login(password(), login, Millis(99))).unwrap();
+    change(Basis::Token(login), Change::IssueOwn("laptop".into(), token, Millis(99))).unwrap();
+    for own in [Change::IssueOwn("copy".into(), copy, Millis(999)), Change::RevokeOwn("laptop".into())] {
+        assert_eq!(change(Basis::Token(token), own), Err(Denial::Lacks(Need::everything()).into()));
+    }
+    change(Basis::Token(login), Change::RevokeOwn("laptop".into())).unwrap();
 }
 
 #[test]
