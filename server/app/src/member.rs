@@ -72,10 +72,18 @@ pub fn not_found(id: &str) -> Fault {
 pub async fn admit(
     app: &App,
     caller: Caller,
-    member: Member,
+    mut member: Member,
     reached: Option<IpAddr>,
 ) -> Result<Done<u64>, Fault> {
     let deadline = caller.deadline;
+    // Clients send their credentials to the listed URLs, so `write join` must not be enough to list one. The node announces
+    // its URL itself, after it has passed peer authentication.
+    let is_admin = app
+        .node
+        .read(|store| store.policy().rights(&caller.principal, store.now()).is_some_and(|it| it.is_admin()));
+    if !is_admin {
+        member.client.clear();
+    }
     let again = noted(app, caller).await?;
     find_place(app, reached, deadline).await;
     let is_it = |known: &MemberStatus, id| {

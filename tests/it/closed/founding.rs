@@ -9,7 +9,7 @@ use std::time::Duration;
 use coracle_client::draw_token;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::program;
+use coracle_tests::{program, wait};
 
 use crate::supervisor::scene::eventually;
 
@@ -179,6 +179,22 @@ async fn a_newcomer_needs_the_token() {
     newcomer.add(&[format!("--join-token-file={}", join.display())]);
     newcomer.restart().await;
     is_closed_by(&newcomer, &token).await;
+
+    // Clients send credentials to the listed URLs, so only a node that has really joined gets its URL listed.
+    let (http, listener) = (cluster.nodes[0].http(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let address = listener.local_addr().unwrap();
+    let absent = format!(r#"{{"name":"n3","peer":"{address}","client_url":"http://{address}"}}"#);
+    let joiner = format!("Bearer {}", fs::read_to_string(&join).unwrap());
+    wait::until("the URL of n2 is listed", wait::PATIENCE, || async {
+        let members = http.get("/v1/members").header("authorization", &joiner).expect(200).await.json();
+        let n2 = &members["items"][1];
+        (n2["client_url"] == newcomer.url() && n2["role"] == "voter").then_some(()).ok_or(n2.to_string())
+    })
+    .await;
+    let added = http.post("/v1/members", absent).header("authorization", &joiner).expect(201).await.json();
+    assert_eq!(added["members"][2]["name"], "n3");
+    assert!(!added.to_string().contains(&format!("http://{address}")), "{added}");
+
     newcomer.terminate().await;
     fs::remove_file(join).unwrap();
     newcomer.restart().await;
