@@ -5,6 +5,7 @@
 
 use crate::command::{Operation, Transaction};
 use crate::etcd::{self, Keys, Room, Sort, Step, Target};
+use crate::ids::Revision;
 use crate::limits::{TRANSACTION_RESPONSE_BYTES, TRANSACTION_SCAN_KEYS};
 use crate::reply::Refusal;
 use crate::store::{State, Store};
@@ -48,7 +49,7 @@ impl Store {
 /// Counts the keys in the ranges that are compared or read, in all branches. Deleted ranges are not counted, because a
 /// key can be deleted only once.
 pub(crate) fn check_scans(state: &State, transaction: &etcd::Transaction) -> Result<(), Refusal> {
-    Scans { state, scanned: 0, puts: 0 }.transaction(transaction)
+    Scans { state, scanned: 0, puts: 0, has_read_history: false }.transaction(transaction)
 }
 
 struct Scans<'a> {
@@ -56,6 +57,7 @@ struct Scans<'a> {
     scanned: usize,
     /// Puts seen so far. Each of them may add a key to a later range.
     puts: usize,
+    has_read_history: bool,
 }
 
 impl Scans<'_> {
@@ -73,6 +75,9 @@ impl Scans<'_> {
                     // A read of the past merges the current keys with the history.
                     if let Some(past) = query.at.and_then(|at| View::at(self.state, at).ok()) {
                         self.range(past, &query.keys, compared)?;
+                        if matches!(query.keys, Keys::Range(..)) {
+                            self.history(past.revision())?;
+                        }
                     }
                 }
                 Step::Put(_) => self.puts += 1,
@@ -81,6 +86,16 @@ impl Scans<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Counts the events since `at`. A read of the past steps over those in its range, also of keys that it does not return.
+    /// One pass over the history is free.
+    fn history(&mut self, at: Revision) -> Result<(), Refusal> {
+        if std::mem::replace(&mut self.has_read_history, true) {
+            self.scanned +=
+                self.state.history.changes_after(at).map(|it| it.events.len().max(1)).sum::<usize>();
+        }
+        self.check()
     }
 
     /// Counts one pass over a range, in which up to `compared` bytes of each value are compared.
@@ -92,6 +107,10 @@ impl Scans<'_> {
         let bytes = |value: &[u8]| value.len().min(compared) / COMPARED_BYTES;
         let costs = keys.of(view).map(|(_, record)| if compared == 0 { 1 } else { 1 + bytes(&record.value) });
         self.scanned += self.puts + costs.sum::<usize>();
+        self.check()
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
         if self.scanned > TRANSACTION_SCAN_KEYS + self.state.keys.iter().len() {
             // It names the published limit: the caller may not be allowed to know how many keys there are.
             let (max, actual) = (TRANSACTION_SCAN_KEYS as u64, self.scanned as u64);

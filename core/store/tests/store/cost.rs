@@ -65,3 +65,19 @@ fn a_transaction_scans_up_to_its_limit_or_changes_nothing() {
         }
     }
 }
+
+#[test]
+fn reads_of_the_past_count_the_keys_that_came_and_went() {
+    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    apply(&mut store, Action::One(put("a", 1))).unwrap();
+    let (before, all) = (store.revision(), Keys::Range(kv("j"), None));
+    for number in 0..1_000 {
+        apply(&mut store, Action::One(put(&format!("j{number}"), 1))).unwrap();
+    }
+    apply(&mut store, Action::Etcd(Ask::Transact(etcd::Transaction::of(Step::Delete(all.clone(), false)))))
+        .unwrap();
+    let read = Step::Range(Query { at: Some(before), ..Query::of(all) });
+    let reads = |count| etcd::Transaction { then: vec![read.clone(); count], ..etcd::Transaction::default() };
+    let most = 1 + TRANSACTION_SCAN_KEYS / 2_000;
+    assert!(store.check_scans(&reads(most)).is_ok() && store.check_scans(&reads(most + 1)).is_err());
+}
