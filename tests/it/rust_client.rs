@@ -209,3 +209,12 @@ async fn a_guard_is_released_when_its_runtime_ends() {
         client.lock("x").wait(PATIENCE).acquire().await.unwrap().release().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn peek_continues_after_a_page_of_large_messages() {
+    let (cluster, client, _) = start().await;
+    for _ in 0..12 {
+        cluster.nodes[0].http().post("/v1/queues/q/messages", vec![b'x'; 1_000_000]).expect(201).await;
+    }
+    assert_eq!(client.queue("q").peek(None, 11).await.unwrap().len(), 11);
+}

@@ -102,9 +102,18 @@ impl Queue {
     /// The first messages, at most `limit`.
     pub async fn peek(&self, state: Option<MessageState>, limit: u64) -> Result<Vec<Message>, Error> {
         let call = Call::get(self.path("/messages")).query_some("state", state.map(word));
-        let page: coracle_api::Page<Message> =
-            self.client.ask(call.query("limit", limit.to_string())).await?;
-        Ok(page.items)
+        let (mut messages, mut cursor) = (Vec::new(), None);
+        // A page of large messages ends before the limit.
+        loop {
+            let missing = limit.saturating_sub(messages.len() as u64);
+            let call = call.clone().query("limit", missing.to_string()).query_some("cursor", cursor);
+            let page: coracle_api::Page<Message> = self.client.ask(call).await?;
+            messages.extend(page.items);
+            cursor = page.next_cursor;
+            if cursor.is_none() || messages.len() as u64 >= limit {
+                return Ok(messages);
+            }
+        }
     }
 
     pub async fn message(&self, id: &str) -> Result<Message, Error> {
