@@ -30,6 +30,13 @@ impl Packed {
         self.bytes.len() == self.length
     }
 
+    /// The body for the edited `bytes` of another packed body.
+    #[must_use]
+    pub fn edited(bytes: Bytes) -> Self {
+        let length = bytes.len() + (ESCAPE_BYTES - 1) * bytes.iter().filter(|byte| is_packed(**byte)).count();
+        Self { bytes: if bytes.len() <= SMALL { unpack(&bytes) } else { bytes }, length }
+    }
+
     /// The whole JSON, at its full size.
     #[must_use]
     pub fn unpack(&self) -> Bytes {
@@ -155,9 +162,9 @@ mod tests {
         let text = concat!(r#"["\u0000\u001f\u0009\u000a\u001F\u0020\\u0001\u0001\u0001\u0001","#, "\t1]\n");
         let json = text.repeat(5_000).into_bytes();
         for size in [1, 7, 4_099, json.len()] {
-            let mut packer = Packer::with_capacity(0);
-            json.chunks(size).for_each(|chunk| packer.write_all(chunk).unwrap());
-            let packed = packer.finish();
+            let mut writer = Packer::with_capacity(0);
+            json.chunks(size).for_each(|chunk| writer.write_all(chunk).unwrap());
+            let packed = writer.finish();
             assert_eq!(packed.length, json.len());
             assert!(packed.bytes.len() < json.len() * 3 / 4, "{size}");
             let (mut rest, mut sent) = (Unsent::new(0).keep_packed(packed.bytes, 0), Vec::new());

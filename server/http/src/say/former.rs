@@ -3,6 +3,7 @@
 //! They take `value` for the stored bytes, so a JSON file reaches them as `value_base64`.
 
 use bytes::{Bytes, BytesMut};
+use coracle_app::unsent::Packed;
 use futures::TryStreamExt;
 use http::{HeaderMap, header};
 use serde::de::IgnoredAny;
@@ -30,8 +31,10 @@ pub fn answer(mut response: Response) -> Response {
     response.map(|body| match body {
         other @ (Body::Empty | Body::Guest(_)) => other,
         Body::Whole(json) => Body::Whole(in_base64(&json).unwrap_or(json)),
-        Body::Packed(json) if with_exact(&json.bytes).is_none() => Body::Packed(json),
-        Body::Packed(json) => in_base64(&json.unpack()).map_or(Body::Packed(json), Body::Whole),
+        Body::Packed(json) => match in_base64(&json.bytes).map(Packed::edited) {
+            Some(edited) if edited.is_plain() => Body::Whole(edited.bytes),
+            edited => Body::Packed(edited.map_or(json, Box::new)),
+        },
         Body::Streamed(pieces) => {
             let mut begun = BytesMut::new();
             let lines = pieces.into_data_stream().try_filter_map(move |piece| {
@@ -49,18 +52,16 @@ pub fn answer(mut response: Response) -> Response {
     })
 }
 
-/// The JSON as text, if it contains `exact_base64`.
-fn with_exact(json: &[u8]) -> Option<&str> {
-    std::str::from_utf8(json).ok().filter(|text| text.contains(EXACT))
-}
-
 /// With `value_base64` for each `value` that has `exact_base64`; `None` if nothing is to change.
 fn in_base64(json: &[u8]) -> Option<Bytes> {
-    let mut rest = with_exact(json)?;
+    let mut rest = std::str::from_utf8(json).ok().filter(|text| text.contains(EXACT))?;
+    // The parser rejects the raw control characters of a packed body, so it reads a copy without them.
+    let blanked: Vec<u8> = json.iter().map(|byte| b' '.max(*byte)).collect();
     let mut out = String::with_capacity(rest.len());
     while let Some((before, from_value)) = rest.split_once(VALUE) {
         // Passed over as a whole: it may have such members itself.
-        let mut reader = serde_json::Deserializer::from_str(from_value).into_iter::<IgnoredAny>();
+        let from = json.len() - from_value.len();
+        let mut reader = serde_json::Deserializer::from_slice(&blanked[from..]).into_iter::<IgnoredAny>();
         reader.next()?.ok()?;
         let (value, after) = from_value.split_at(reader.byte_offset());
         if let Some(exact) = after.strip_prefix(EXACT) {

@@ -34,6 +34,20 @@ async fn json_files_come_byte_for_byte() {
 }
 
 #[tokio::test]
+async fn json_files_come_byte_for_byte_beside_large_escaped_values() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    let (text, file) = ("\u{1}".repeat(300_000), format!("{}\n", json!("\u{2}".repeat(50_000))));
+    client.call("PUT", "/v1/kv/a", &[("content-type", "text/plain")], text.as_bytes()).await;
+    client.call("PUT", "/v1/kv/b", &[("content-type", "application/json")], file.as_bytes()).await;
+    let current = client.get("/v1/kv?prefix=").await.json();
+    let former = client.call("GET", "/v1/kv?prefix=", FORMER, b"").await.json();
+    assert!(former["items"][0]["value"] == text);
+    let exact = &current["items"][1]["exact_base64"];
+    assert!(exact.is_string() && former["items"][1]["value_base64"] == *exact);
+}
+
+#[tokio::test]
 async fn a_renewal_has_a_lock_under_the_name_that_was_given() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
