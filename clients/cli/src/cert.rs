@@ -178,7 +178,7 @@ fn warn_if_incomplete(dir: &Path) {
     }
 }
 
-pub fn run(output: &Output, cert: Cert) -> Result<(), Failure> {
+pub fn run(output: Output, cert: Cert) -> Result<(), Failure> {
     match cert {
         Cert::Authority { folder, days } => {
             for file in authority::create(&folder.dir, days)? {

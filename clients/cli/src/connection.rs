@@ -118,7 +118,7 @@ impl Connection {
             .builder(&self.url)?
             .on_waiting(|why| say!("coracle: still trying: {why}"))
             .on_rejected(|why| {
-                say!("coracle: authentication failed; waiting for new credentials in the files: {why}")
+                say!("coracle: authentication failed; waiting for new credentials in the files: {why}");
             })
             .build()?;
         // One that is not valid is as good as none, here as at the server.

@@ -101,7 +101,7 @@ fn run(args: Args) -> Result<(), Failure> {
 fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
     match command {
         Command::Serve(serve) => serve::run(&serve),
-        Command::Cert(cert) => cert::run(&connection.output(), cert),
+        Command::Cert(cert) => cert::run(connection.output(), cert),
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "coracle", &mut script);

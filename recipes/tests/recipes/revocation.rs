@@ -180,11 +180,11 @@ fn a_revocation_costs_only_the_positions_that_it_removes() {
 fn a_role_with_a_byte_limit_costs_the_same_however_many_there_are() {
     let mut driver = cluster(Level::NEWEST);
     let mut add = |number: u32| {
-        let rule = |part| {
+        let grant = |part| {
             let names = Names::Prefix(Key::new(Family::KV, format!("{number}/{part}/").as_bytes()));
             Rule { verbs: [Verb::Write].into_iter().collect(), names }
         };
-        let mut role = Role { rules: (0..10).map(rule).collect(), ..Role::default() };
+        let mut role = Role { rules: (0..10).map(grant).collect(), ..Role::default() };
         role.limits.bytes = Some(1 << 20);
         let before = steps::taken().rows;
         change(&mut driver, Change::Role(number.to_string().into(), role, Precondition::None));

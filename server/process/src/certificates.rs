@@ -166,7 +166,7 @@ impl Dates {
             Some(at) if now <= first_end && now < at + DAY => return,
             Some(_) => {}
             None => {
-                self.objection().iter().chain(&self.unusable_cas).for_each(|words| tracing::warn!("{words}"))
+                self.objection().iter().chain(&self.unusable_cas).for_each(|words| tracing::warn!("{words}"));
             }
         }
         self.reminded = Some(now);

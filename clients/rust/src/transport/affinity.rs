@@ -19,7 +19,7 @@ const HEADER: HeaderName = HeaderName::from_static(ClusterIdentity::HEADER);
 /// load balancer, one endpoint can lead to both.
 const GONE: Duration = Duration::from_secs(5);
 /// The same before it returns to the cluster that the chosen one had replaced: the restore was undone, or was a trial.
-const UNDONE: Duration = Duration::from_secs(60);
+const UNDONE: Duration = Duration::from_mins(1);
 /// How many clusters that the client has left are remembered.
 const REMEMBERED: usize = 8;
 

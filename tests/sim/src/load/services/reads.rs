@@ -33,7 +33,7 @@ async fn list(reader: &Reader<'_>, filter: Filter) -> Verdict {
     let asked = filter.clone();
     let look = async move |app| {
         let found = service::read(&app, NAME, asked).await;
-        (found.shown.map(|shown| Vec::from_iter(shown.items())).unwrap_or_default(), found.revision)
+        (found.shown.map(|shown| shown.items().collect::<Vec<_>>()).unwrap_or_default(), found.revision)
     };
     let Some((told, at)) = reader.read("list", look).await? else { return Ok(()) };
     let real = Vec::from_iter(instances(reader, &filter, at));
