@@ -78,8 +78,8 @@ async fn the_greeting_has_golden_bytes() {
 #[tokio::test]
 async fn a_newer_protocol_is_told_what_is_spoken_here() {
     let pair = pair().await;
-    let said = conversation(pair.server.address(), &hello(3)).await;
-    assert_eq!(said, frame(2, 0, &[5, 2, 0]));
+    let said = conversation(pair.server.address(), &hello(4)).await;
+    assert_eq!(said, frame(2, 0, &[5, 3, 0]));
 }
 
 #[tokio::test]
