@@ -170,7 +170,7 @@ impl Pass {
 }
 
 impl App {
-    /// Check the password of an etcd client that is told that authentication is disabled. Such a client continues without
+    /// Check the password of an etcd client while authentication is disabled. Such a client continues without
     /// credentials and logs in again once they are required, so its connection is checked with that user's roles.
     pub async fn try_etcd_login(&self, visitor: &Visitor, user: &str, password: &str) {
         if !self.node.read(|store| store.policy().is_dry_run()) {
