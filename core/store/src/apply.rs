@@ -209,7 +209,7 @@ impl Entry<'_> {
             Action::Etcd(ask) if self.txn.state.level >= Level::FIVE => self.ask(ask),
             Action::Access(changes)
                 if self.txn.state.level >= Level::SIX
-                    && changes.iter().all(|change| self.txn.state.level >= change.level()) =>
+                    && changes.iter().all(|change| change.applies_at(self.txn.state.level)) =>
             {
                 self.txn.change_access(self.who, changes)?;
                 self.evict_revoked();

@@ -67,6 +67,11 @@ impl Change {
         )
     }
 
+    /// Whether the state machine accepts it. Level 6 stores any role, so there only the proposing node checks [`Self::level`].
+    pub(crate) fn applies_at(&self, level: Level) -> bool {
+        matches!(self, Self::Role(..)) || level >= self.level()
+    }
+
     /// The feature level that this change needs.
     #[must_use]
     pub fn level(&self) -> Level {
