@@ -230,15 +230,15 @@ async fn parameters_are_those_that_are_known() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     let session = client.post("/v1/sessions?ttl=1h", b"").await.json()["id"].as_str().unwrap().to_owned();
-    // That one has no sample, which would be a token that everybody knows.
-    let checks = operations().into_iter().filter(|(_, path, _)| *path != "/v1/auth/init").map(
-        |(method, path, operation)| {
+    // The first has no sample, which would be a token that everybody knows. The second needs a token.
+    let is_callable = |path: &str| !matches!(path, "/v1/auth/init" | "/v1/auth/rotate");
+    let checks =
+        operations().into_iter().filter(|(_, path, _)| is_callable(path)).map(|(method, path, operation)| {
             let session = session.clone();
             tokio::spawn(async move {
                 wrong_parameters(running.address, &session, &method, path, operation).await
             })
-        },
-    );
+        });
     let mut wrong = Vec::new();
     for check in checks.collect::<Vec<_>>() {
         wrong.extend(check.await.unwrap());

@@ -122,7 +122,12 @@ async fn a_full_window_of_keep_alives_is_answered() {
 
 #[tokio::test]
 async fn unread_one_byte_frames_fill_the_windows_and_get_no_more() {
-    let running = start(|_| {}).await;
+    // A million frames take long on a busy machine, and no deadline is under test here.
+    let running = start(|config| {
+        config.body_timeout = "10m".parse().unwrap();
+        config.request_timeout = "10m".parse().unwrap();
+    })
+    .await;
     // The client takes no responses, so the node stops reading requests.
     let mut client = connect(&running, 0).await;
     let streams = (1..).step_by(2).take(CONNECTION_WINDOW / STREAM_WINDOW);
@@ -132,7 +137,7 @@ async fn unread_one_byte_frames_fill_the_windows_and_get_no_more() {
         client.send(&bytes.flat_map(|byte| frame(DATA, 0, stream, &[*byte])).collect::<Vec<_>>()).await;
     }
     let frames = still_serves(&mut client, 99).await;
-    assert!(frames.iter().all(|frame| frame.kind != RESET));
+    assert_eq!(frames.iter().find(|frame| frame.kind == RESET).map(|frame| &frame.payload), None);
     let updates = frames.iter().filter(|frame| frame.kind == WINDOW_UPDATE && frame.stream > 0);
     let granted: u32 = updates.map(|frame| u32::from_be_bytes(frame.payload[..].try_into().unwrap())).sum();
     assert!((granted as usize) < CONNECTION_WINDOW / 4, "no backpressure granted={granted}");

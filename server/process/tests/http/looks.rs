@@ -61,6 +61,11 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
     ("keys", "/v1/auth/roles/{name}", &["/v1/auth/roles/none"]),
     ("keys", "/v1/auth/users", &["/v1/auth/users"]),
     ("keys", "/v1/auth/users/{name}", &["/v1/auth/users/none"]),
+    ("keys", "/v1/auth/users/{name}/logins", &["/v1/auth/users/none/logins"]),
+    ("keys", "/v1/auth/check", &["/v1/auth/check?subject=role:none&rule=read%20kv/a"]),
+    ("keys", "/v1/auth/dry-run", &["/v1/auth/dry-run"]),
+    // It needs a user, and reads only that user's few tokens.
+    ("keys", "/v1/auth/own-tokens", &[]),
     ("keys", "/v1/auth/tokens", &["/v1/auth/tokens"]),
     ("keys", "/v1/auth/tokens/{name}", &["/v1/auth/tokens/none"]),
     ("keys", "/v1/cluster", &["/v1/cluster"]),

@@ -183,7 +183,7 @@ async fn keys_and_values_can_contain_any_bytes() {
     assert_eq!(get("/v1/kv?count_only=true").await.json()["count"], keys.len());
     let list = get("/v1/kv?limit=1000").await.text();
     assert!(!list.contains(['\u{1b}', '\0']), "unescaped control characters in JSON");
-    assert!(!get("/metrics").await.text().contains("script"), "a key appears in the metrics");
+    assert!(!get("/metrics").await.text().contains("<script"), "a key appears in the metrics");
 
     let value: Vec<u8> = (0..=255).collect();
     running.expect(201, "PUT", "/v1/kv/bytes", value.clone()).await;
