@@ -167,7 +167,7 @@ impl Inner {
             server: Mutex::default(),
             tasks: Mutex::default(),
         });
-        let raft = RaftDoor { raft: node.raft.clone(), seen: node.peers_seen.clone() };
+        let raft = RaftDoor { raft: node.raft.clone(), seen: node.peers_seen.clone(), wal: node.wal.stats() };
         let door = Door { raft, node: Arc::downgrade(&node) };
         let mut limits = Limits::default();
         // TLS, the greetings, and the check for a second process with the same identity.

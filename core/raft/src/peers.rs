@@ -336,6 +336,7 @@ pub struct Door {
 pub struct RaftDoor {
     pub raft: Raft,
     pub seen: Arc<PeersSeen>,
+    pub wal: Arc<crate::wal::WalStats>,
 }
 
 fn unavailable(error: impl std::fmt::Display) -> Unavailable {
@@ -365,8 +366,8 @@ impl RaftService for RaftDoor {
         request: AppendEntriesRequest<Types>,
     ) -> BoxFuture<Result<AppendEntriesResponse<Types>, Unavailable>> {
         let (raft, seen, vote) = (self.raft.clone(), self.seen.clone(), request.vote);
-        let response = self.append_entries(request);
-        Box::pin(async move { crate::heartbeat::respond(&raft, &seen, vote, response).await })
+        let (wal, response) = (self.wal.clone(), self.append_entries(request));
+        Box::pin(async move { crate::heartbeat::respond(&raft, &seen, &wal, vote, response).await })
     }
 
     fn vote(&self, request: VoteRequest<Types>) -> BoxFuture<Result<VoteResponse<Types>, Unavailable>> {

@@ -1,7 +1,10 @@
 //! Counters of the log, read by the metrics endpoint.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::appends::Appends;
 
@@ -56,9 +59,20 @@ pub struct WalStats {
     bytes: AtomicU64,
     segments: AtomicU64,
     recycled: AtomicU64,
+    busy_since: Mutex<Option<Instant>>,
 }
 
 impl WalStats {
+    pub(super) fn set_busy(&self, is_busy: bool) {
+        *self.busy_since.lock().unwrap_or_else(PoisonError::into_inner) = is_busy.then(Instant::now);
+    }
+
+    /// How long the writer has been working on its current batch. Zero while it is idle.
+    pub(crate) fn busy_for(&self) -> Duration {
+        let since = *self.busy_since.lock().unwrap_or_else(PoisonError::into_inner);
+        since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     pub(super) fn synced(&self, took: Duration) {
         self.sync_micros.time(took);
     }

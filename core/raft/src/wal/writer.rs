@@ -100,7 +100,10 @@ impl Writer {
     async fn work(&mut self, batch: &mut Batch) -> io::Result<()> {
         self.keep_spare()?;
         loop {
-            match self.next(batch).await {
+            self.shared.stats.set_busy(false);
+            let step = self.next(batch).await;
+            self.shared.stats.set_busy(true);
+            match step {
                 Step::Batch(number) => {
                     if Flaw::AckBeforeSync.is_on() {
                         batch.answer();

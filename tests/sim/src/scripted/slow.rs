@@ -9,9 +9,10 @@ use coracle_store::{Action, Command, Principal};
 use futures::future::{join, join_all};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::timing::{deadline, open_session, ready, renew, run};
+use super::timing::{deadline, open_session, ready, renew, run, serves};
 use crate::cluster::{Cluster, Machine, until};
 use crate::story;
+use crate::world::Harm;
 
 const LONG: Duration = Duration::from_mins(5);
 
@@ -34,12 +35,12 @@ fn write(machine: &Machine) -> impl Future<Output = Option<Duration>> + use<> {
 async fn load(cluster: &Cluster, leader: &Machine, seconds: u64) -> Vec<Duration> {
     let (term, end) = (leader.status().unwrap().term, Instant::now() + Duration::from_secs(seconds));
     let writer = async {
-        let mut writes = Vec::new();
+        let mut pending = Vec::new();
         while Instant::now() < end {
-            writes.push(write(leader));
+            pending.push(write(leader));
             sleep(Duration::from_millis(50)).await;
         }
-        join_all(writes).await
+        join_all(pending).await
     };
     let reader = async |machine: Rc<Machine>| {
         while Instant::now() < end {
@@ -50,9 +51,9 @@ async fn load(cluster: &Cluster, leader: &Machine, seconds: u64) -> Vec<Duration
             sleep(Duration::from_millis(200)).await;
         }
     };
-    let (writes, _) = join(writer, join_all(cluster.machines().into_iter().map(reader))).await;
+    let (durations, _) = join(writer, join_all(cluster.machines().into_iter().map(reader))).await;
     assert!(cluster.machines().iter().all(|machine| machine.status().unwrap().term == term));
-    writes.into_iter().map(|took| took.expect("every write succeeds")).collect()
+    durations.into_iter().map(|took| took.expect("every write succeeds")).collect()
 }
 
 #[test]
@@ -79,6 +80,27 @@ fn a_follower_with_slow_fsyncs_serves_current_reads() {
         followers(&cluster, &leader)[0].host.slow_down_disk(Duration::from_secs(3), LONG);
         let slowest = load(&cluster, &leader, 10).await.into_iter().max();
         assert!(slowest < Some(Duration::from_millis(100)), "{slowest:?}");
+    });
+}
+
+/// The leader reaches two of four followers, and the disk of one of them hangs. The other three can form a majority.
+#[test]
+fn a_follower_with_a_hung_disk_stops_supporting_the_leader() {
+    run([Timing::DEFAULT; 5], Duration::ZERO, async |cluster| {
+        let leader = ready(&cluster).await;
+        let followers = followers(&cluster, &leader);
+        followers[0].host.stall_disk(LONG);
+        for follower in &followers[2..] {
+            let (one, other) = (leader.host.address.get(), follower.host.address.get());
+            cluster.world.network.harm((one, other), Harm::Loss(1.0), LONG);
+            cluster.world.network.harm((other, one), Harm::Loss(1.0), LONG);
+        }
+        let is_replaced = || cluster.leader().is_some_and(|it| !Rc::ptr_eq(&it, &leader));
+        drop(write(&leader));
+        sleep(Duration::from_secs(25)).await;
+        assert!(!is_replaced(), "the disk still counts as slow");
+        timeout(Duration::from_secs(20), until(is_replaced)).await.expect("another leader is elected");
+        assert!(serves(&followers[2]).await);
     });
 }
 
@@ -112,23 +134,28 @@ fn a_membership_change_that_cannot_commit_is_logged_once_a_minute() {
             let leader = ready(&cluster).await;
             sleep(Duration::from_secs(3)).await;
             let followers = followers(&cluster, &leader);
-            followers.iter().for_each(|follower| follower.host.stall_disk(LONG));
+            for follower in &followers {
+                follower.host.stall_disk(LONG);
+            }
             let moved = "http://moved:7070";
             let _ = leader.operate(async |node: Node, _| node.here(None, Some(moved.into()))).await;
             until(|| leader.look(Node::members).unwrap().iter().any(|it| it.member.client == moved)).await;
             if are_followers_down {
-                followers.iter().for_each(|follower| follower.hold_down());
+                for follower in &followers {
+                    follower.hold_down();
+                }
             }
             let id = leader.status().unwrap().id % 3 + 1;
-            let end = Instant::now() + Duration::from_secs(70);
+            let end = Instant::now() + Duration::from_secs(110);
             while Instant::now() < end {
                 let remove = async move |node: Node, _| node.remove(id, deadline()).await;
                 assert!(leader.operate(remove).await.unwrap().is_err());
             }
             assert_eq!(story::lines_with("step error"), [""; 0], "openraft logs no rejection");
             let warnings = story::lines_with("a membership change cannot be committed");
-            let (first, last) = (warnings.first().unwrap(), warnings.last().unwrap());
             assert!((2..=3).contains(&warnings.len()), "{warnings:#?}");
+            // Each reason is limited separately, and followers with hung disks stop counting for the quorum after 30 s.
+            let (first, last) = (warnings.first().unwrap(), warnings.last().unwrap());
             assert!(first.contains("repeated=0") && !last.contains("repeated=0"), "{warnings:#?}");
         });
     }

@@ -16,13 +16,13 @@ use crate::world::Harm;
 
 const SESSION: SessionId = SessionId(1);
 
-/// Runs `steps` on a new cluster of three nodes with these timings, without waiting for a leader first.
-pub(super) fn run(
-    timings: [Timing; 3],
+/// Runs `steps` on a new cluster with one node for each timing, without waiting for a leader first.
+pub(super) fn run<const NODES: usize>(
+    timings: [Timing; NODES],
     round_trip: Duration,
     steps: impl AsyncFnOnce(Rc<Cluster>) + 'static,
 ) {
-    let mut plan = Plan { founders: 3, build: Level::NEWEST, ..Plan::draw(0, &Wishes::default()) };
+    let mut plan = Plan { founders: NODES, build: Level::NEWEST, ..Plan::draw(0, &Wishes::default()) };
     (plan.setup.network_millis, plan.setup.disk_millis) = (3, 1);
     let life = crate::life::run(&plan, true, |cluster| {
         cluster.world.network.set_round_trip(round_trip);
