@@ -43,12 +43,10 @@ impl Lead {
     fn of(state: &RaftState<Types>) -> Option<Self> {
         let vote = *state.vote_ref();
         let of_this_term = |id: &&LogId| id.leader_id.term == vote.leader_id.term;
-        let committed = if Flaw::ReadAtOldTermCommit.is_on() {
-            state.local_committed()
-        } else {
-            // openraft also clears this just after an election, but does not promise to.
-            state.cluster_committed().filter(of_this_term)
-        };
+        // A new leader keeps its predecessor's commit index, which may be behind, until its first entry is synced or a
+        // follower acknowledges an append. With stalled disks, that takes longer than `settings::first` holds reads back.
+        let committed =
+            state.cluster_committed().filter(|id| of_this_term(id) || Flaw::ReadAtOldTermCommit.is_on());
         let index = match committed {
             Some(committed) => committed.index,
             // Nobody knows yet which entries of former terms are committed: they all may be.

@@ -42,6 +42,8 @@ pub trait Simulated {
     fn files(&self) -> Arc<dyn Files>;
     /// How long the next piece of blocking work takes.
     fn disk_time(&self) -> Duration;
+    /// Whether the disk is stalled, which also holds up work that has already begun.
+    fn is_disk_stalled(&self) -> bool;
     /// # Errors
     /// If the address is taken.
     fn listen(&self, address: SocketAddr) -> io::Result<Arrivals>;

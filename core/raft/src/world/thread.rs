@@ -78,4 +78,7 @@ pub async fn disk_time() {
     if !time.is_zero() {
         tokio::time::sleep(time).await;
     }
+    while simulated().is_some_and(|process| process.is_disk_stalled()) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }

@@ -67,8 +67,8 @@ impl Blow {
     }
 }
 
-/// The leader commits a write, and is muted before any follower learns that. Its successor then cannot commit the first entry
-/// of its term for a while, so it does not know what is committed. Clients read at every node throughout.
+/// The leader commits a write, and is muted before any follower learns that. No disk then syncs the first entry of the
+/// successor's term for a while, so the successor has an outdated commit index. Clients read at every node throughout.
 pub async fn slow_takeover(blow: &Blow) {
     let Some((leader, term)) = blow.replaceable_leader() else { return };
     let takeover = async {
@@ -89,15 +89,15 @@ pub async fn slow_takeover(blow: &Blow) {
             leader.host.name, muted.lasts
         ));
         let end = Instant::now() + muted.lasts;
-        if let Some(winner) = blow.next_winner(term).await {
-            // Its followers are now syncing its vote, so they will respond to heartbeats. The first entry needs another sync.
-            sleep(SLOW_FSYNC / 2).await;
-            // A new leader holds clients back for up to two seconds while it waits for that entry.
-            let stall = blow.part(1800..=3500);
-            for follower in blow.others(&winner) {
-                follower.host.stall_disk(stall.lasts);
+        if blow.next_winner(term).await.is_some() {
+            // A new leader holds clients back for up to two seconds while it waits for its first entry.
+            let stall = blow.part(2400..=3500);
+            // It is now syncing that entry, and its followers are syncing its vote. A follower that finished would acknowledge
+            // older entries, which makes openraft discard the outdated commit index.
+            for machine in blow.cluster.machines() {
+                machine.host.stall_disk(stall.lasts);
             }
-            stall.last("the disks of its followers stand still").await;
+            stall.last("all disks stall").await;
         }
         tokio::time::sleep_until(end).await;
     };

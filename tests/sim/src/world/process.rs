@@ -175,6 +175,10 @@ impl Simulated for Process {
             + self.dice.millis(0..=self.host.disk_millis)
     }
 
+    fn is_disk_stalled(&self) -> bool {
+        Instant::now() < self.host.disk_stalls.get()
+    }
+
     fn listen(&self, address: SocketAddr) -> io::Result<Arrivals> {
         self.world.network.listen(address)
     }
