@@ -150,7 +150,10 @@ async fn more_locks_than_one_scrape_counts_are_counted_by_two() {
     }
     let first = Samples::of(http).await;
     assert!(first.starting_with("lock").is_empty(), "a part is shown as the whole: {first:?}");
-    assert_eq!(first.starting_with("census_age_seconds"), [r#"{family="queues"}"#]);
+    assert_eq!(
+        first.starting_with("census_age_seconds"),
+        [r#"{family="queues"}"#, r#"{family="subscriptions"}"#]
+    );
     // The third begins anew, and shows what the second has finished.
     let (second, third) = (Samples::of(http).await, Samples::of(http).await);
     for samples in [&second, &third] {
