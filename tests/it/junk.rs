@@ -80,7 +80,7 @@ async fn a_flood_of_resets_is_cut() {
     let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00".to_vec();
     // :method GET, :scheme http, :path /, and an authority.
     let headers = b"\x82\x86\x84\x41\x09localhost";
-    for n in 0..5000_u32 {
+    for n in 0..50_000_u32 {
         let id = (2 * n + 1).to_be_bytes();
         bytes.extend([0, 0, u8::try_from(headers.len()).expect("short"), 1, 5]);
         bytes.extend(id);

@@ -30,6 +30,8 @@ pub use inbox::Inbox;
 
 /// Concurrent requests on one connection. etcd clients use one connection, and some open a stream for each watch.
 const STREAMS: u32 = 16_384;
+/// A connection is closed if its requests that were canceled on arrival outnumber the served ones by this many.
+const CANCELED: u32 = 2 * STREAMS;
 /// Unread request bytes of one stream, and of one connection.
 const STREAM_WINDOW: u32 = 256 * 1024;
 const CONNECTION_WINDOW: u32 = 1024 * 1024;
@@ -82,7 +84,7 @@ where
     activity.head_received();
     let timer = pin!(tokio::time::sleep(PING_AFTER));
     let mut pings = Pings { peer: connection.ping_pong(), timer, heard: Instant::now(), is_sent: false };
-    let (mut pumps, mut is_finishing) = (FuturesUnordered::new(), false);
+    let (mut pumps, mut is_finishing, mut canceled) = (FuturesUnordered::new(), false, 0_u32);
     std::future::poll_fn(|context| {
         if !is_finishing && activity.ordered() == Order::Finish {
             is_finishing = true;
@@ -99,6 +101,12 @@ where
                     Incoming::Http2(inbox)
                 });
                 tokio::spawn(response::send(Box::pin(handler(request)), responder, is_head));
+                canceled = canceled.saturating_sub(1);
+            } else if canceled < CANCELED {
+                canceled += 1;
+            } else {
+                activity.order(Order::Close);
+                return Poll::Ready(Err("the client sent a flood of canceled requests".into()));
             }
         }
         while let Poll::Ready(Some(())) = pumps.poll_next_unpin(context) {}
