@@ -204,8 +204,11 @@ fn privileges_and_self_service_start_at_level_seven_and_survive_a_restart() {
     let role = Role { rules: vec![Privilege::Backup.need().into()], ..Role::default() };
     for (level, expected) in [(Level::SIX, Err(Refusal::Malformed)), (Level::SEVEN, Ok(()))] {
         let mut store = closed(level).0;
+        // Level 6 stores any role, so the node waits for level 7 before it proposes this one.
+        let privileged = Change::Role("backup".into(), role.clone(), Precondition::None);
+        assert_eq!(privileged.level(), Level::SEVEN);
+        assert_eq!(apply(&mut store, Principal::user("root"), Action::Access(vec![privileged])), Ok(()));
         for (who, change) in [
-            ("root", Change::Role("backup".into(), role.clone(), Precondition::None)),
             ("ann", Change::IssueOwn("laptop".into(), old, Millis(99))),
             ("ann", Change::Rotate(old, new, Millis(9))),
         ] {
