@@ -119,7 +119,7 @@ async fn who_gives_up_at_a_barrier_may_enter_again_at_once() {
     let enter = barrier.enter("a").wait(LONG);
     for enter in [enter.clone(), enter.clone().session(&session), enter.ttl(LONG)] {
         let mut first = 0;
-        give_up(enter.clone().wait_for_all(), async { first = waits_after(0).await }).await;
+        Box::pin(give_up(enter.clone().wait_for_all(), async { first = waits_after(0).await })).await;
         let last = waits_after(first).then(|_| barrier.enter("b").wait_for_all());
         tokio::try_join!(enter.wait_for_all(), last).unwrap();
     }

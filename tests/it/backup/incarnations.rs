@@ -100,7 +100,7 @@ async fn nodes_that_share_a_directory_save_once_a_period_and_keep_the_backups_of
             "3",
         ]);
     }
-    let saves = |cluster: &Cluster| -> usize {
+    let backup_count = |cluster: &Cluster| -> usize {
         cluster.nodes.iter().map(|node| node.said().matches("backup saved").count()).sum()
     };
     let mut old = Vec::new();
@@ -108,7 +108,7 @@ async fn nodes_that_share_a_directory_save_once_a_period_and_keep_the_backups_of
         start(&mut cluster).await;
         wait::until("four backups", PATIENCE, || async {
             write(&cluster, "x").await;
-            ensure!(saves(&cluster) >= 4);
+            ensure!(backup_count(&cluster) >= 4);
             Ok(())
         })
         .await;

@@ -22,7 +22,7 @@ const BUDGET: usize = 96 * MIB;
 /// `ulimit -d` of a node. The allocator reserves 1 GiB of it at the start.
 const CAP: u64 = 1536 * 1024 * 1024;
 /// Long enough for a debug build on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(300);
+const PATIENCE: Duration = Duration::from_mins(5);
 
 /// Starts nodes that have the memory cap.
 async fn start(count: usize, arguments: &[&str]) -> Cluster {
