@@ -20,7 +20,7 @@ use self::tap::{Mishap, Tap};
 
 /// Bytes of a request.
 const MOST: usize = 1536 * 1024;
-const OF_ETCD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../etcd-file/tests/etcd.db");
+const OF_ETCD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/etcd-file/tests/etcd.db");
 
 /// The exit code, the summary, and what was said.
 async fn import(url: &str, source: &str, options: &[&str]) -> (i32, Value, String) {

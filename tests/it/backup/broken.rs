@@ -128,8 +128,11 @@ async fn each_command_names_the_one_that_reads_the_file_it_got() {
     let (cluster, good) = node_and_backup().await;
     let (folder, url) = (cluster.folder(), &cluster.nodes[0].url());
     fs::write(folder.join("ours.snap"), good).unwrap();
-    fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/../etcd-file/tests/etcd.db"), folder.join("etcd.db"))
-        .unwrap();
+    fs::copy(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../server/etcd-file/tests/etcd.db"),
+        folder.join("etcd.db"),
+    )
+    .unwrap();
     for (line, says) in [
         ("snapshot verify etcd.db", "`coracle import-etcd"),
         ("snapshot restore etcd.db --data new", "`coracle import-etcd"),

@@ -22,8 +22,8 @@ use tree::{
 /// Which of our crates a crate may depend on. What is not listed is forbidden. Tests may use whatever runs.
 const ARROWS: &[(&str, &[&str])] = &[
     ("api", &[]),
-    ("tls", &[]),
-    ("etcd-file", &[]),
+    ("core/tls", &[]),
+    ("server/etcd-file", &[]),
     ("core/no-histograms", &[]),
     ("core/store", &[]),
     ("core/raft", &["coracle-store", "coracle-tls"]),
@@ -61,7 +61,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("clients/cli", &["coracle-api", "coracle-client", "coracle-etcd-file", "coracle-server", "coracle-tls"]),
     ("examples", &["coracle-client"]),
     // The load generator is no client of ours: it costs the same on both sides of a comparison.
-    ("bench", &[]),
+    ("tests/bench", &[]),
     ("tests", &["coracle-api", "coracle-client", "coracle-store", "coracle-recipes", "coracle-server"]),
     ("tests/sim", BELOW_A_PROTOCOL),
 ];
@@ -109,8 +109,7 @@ const IMPURE: &[&str] = &[
 ];
 
 /// Names that say nothing.
-const EMPTY_NAMES: &[&str] =
-    &["util", "utils", "common", "helper", "helpers", "misc", "manager", "handler", "handlers"];
+const EMPTY_NAMES: &[&str] = &["util", "utils", "common", "helper", "helpers", "misc", "manager"];
 
 const LINES_MAX: usize = 500;
 

@@ -1,4 +1,4 @@
-//! One request after the other to a new node, for `bench/instructions/run` to count its instructions:
+//! One request after the other to a new node, for `tests/bench/instructions/run` to count its instructions:
 //! `instructions put 1000 valgrind --tool=callgrind target/release/coracle`.
 //!
 //! One connection, one thread beside those of the log and the checkpoints: what is counted is parsing, routing, the log,
