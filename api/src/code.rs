@@ -2,7 +2,7 @@
 //!
 //! A released code keeps its text and meaning. [`Code`] is exhaustive, so it never gains a variant: a new code
 //! belongs in its `#[non_exhaustive]` successor, as ADR 0032 describes, and needs a line in the golden list and a
-//! page `docs/problems/<code>.md`. A program that uses [`Code`] sees a new code as [`Code::Unrecognised`], with the
+//! page `docs/reference/errors/<code>.md`. A program that uses [`Code`] sees a new code as [`Code::Unrecognised`], with the
 //! server's status, `retry` and `effect`, and gets its text from [`crate::Problem::code_name`].
 
 use std::fmt;

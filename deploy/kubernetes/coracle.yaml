@@ -1,4 +1,4 @@
-# Three nodes, in any namespace. Clients use http://coracle:7070. docs/INSTALLING.md says what to do after the first start.
+# Three nodes, in any namespace. Clients use http://coracle:7070. docs/operations/install.md says what to do after the first start.
 # A new cluster needs the Secret `coracle` first, with the keys admin.token and peer.secret.
 apiVersion: v1
 kind: Service
@@ -95,7 +95,7 @@ spec:
               value: coracle-0=coracle-0.$(PEERS):7071,coracle-1=coracle-1.$(PEERS):7071,coracle-2=coracle-2.$(PEERS):7071
             - name: CORACLE_ALLOWED_HOST
               value: coracle,coracle.$(POD_NAMESPACE),*.$(POD_NAMESPACE).svc,*.$(POD_NAMESPACE).svc.cluster.local
-            # The first admin token. Pods also join with it, until you replace it with a join token (docs/INSTALLING.md).
+            # The first admin token. Pods also join with it, until you replace it with a join token (docs/operations/install.md).
             - name: CORACLE_ADMIN_TOKEN_FILE
               value: /etc/coracle/admin.token
             - name: CORACLE_DEFAULT_PEER_SECRET_FILE
@@ -145,7 +145,7 @@ spec:
         # A cluster that was founded without it goes on; no new one is. The mode is 0440.
         - name: secrets
           secret: {secretName: coracle, optional: true, defaultMode: 288}
-  # Cannot be changed in place: see "More memory and storage" in docs/INSTALLING.md.
+  # Cannot be changed in place: see "More memory and storage" in docs/operations/install.md.
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/MONITORING.md has a section for each, which every node serves at /docs/MONITORING.
+# Alert rules for Prometheus. docs/operations/monitoring.md has a section for each, which every node serves at /docs/operations/monitoring.
 #
 # One job scrapes all nodes of one cluster, and has "coracle" in its name.
 groups:

@@ -18,7 +18,7 @@ use crate::script;
                         coracle bench put get --clients 64 --time 10s\n  \
                         coracle bench -u http://n1:7070,http://n2:7070,http://n3:7070 -o json\n\n\
                         Clients are spread over the nodes given. What is written is under `bench-` and is removed. To compare \
-                        with other services: docs/PERFORMANCE.md."
+                        with other services: docs/reference/performance.md."
 )]
 pub struct Bench {
     /// What to do; everything, unless said

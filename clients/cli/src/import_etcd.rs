@@ -30,7 +30,7 @@ Keys keep their values and leases, leases their ids and times to live, which beg
 raised above that of the source; keys get new revisions, and version 1. Nothing is deleted, and only what differs is \
 written, so a run that was interrupted can simply be repeated. The keys are held in memory meanwhile.
 
-History, users and the keys of the v2 API are not brought over. A node has the steps of a move at /docs/MOVING.";
+History, users and the keys of the v2 API are not brought over. A node has the steps of a move at /docs/migration/import-from-etcd.";
 
 /// Of the keys that something is wrong with, so many are named.
 const NAMED: usize = 20;

@@ -366,7 +366,7 @@ impl Inner {
     }
 }
 
-/// Where these are not openraft's defaults, docs/adr/0001 says why.
+/// Where these are not openraft's defaults, docs/internals/adr/0001 says why.
 fn config(timing: Timing) -> Config {
     Config {
         cluster_name: "coracle".into(),

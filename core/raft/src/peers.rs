@@ -40,7 +40,7 @@ use crate::world;
 /// Holds what each peer has acknowledged.
 const FILE: &str = "PEERS";
 /// Why a node stops that finds another history under the name of its cluster.
-pub const FOUNDED_AGAIN: &str = "the leader does not have what was acknowledged: this cluster was founded once more while this node was away, by members that had lost their data. Keep this directory: see \"Acknowledged writes are missing\" in docs/OPERATING.md";
+pub const FOUNDED_AGAIN: &str = "the leader does not have what was acknowledged: this cluster was founded once more while this node was away, by members that had lost their data. Keep this directory: see \"Acknowledged writes are missing\" in docs/operations/clustering.md";
 /// Time a forwarded question may take here.
 const ANSWER: Duration = Duration::from_secs(10);
 

@@ -1,4 +1,4 @@
-//! Bugs that can be switched on, to show that the simulation finds them (docs/SIMULATION.md).
+//! Bugs that can be switched on, to show that the simulation finds them (docs/internals/simulation.md).
 //!
 //! Only the feature `flaws` has the switch, and only the simulation calls it. Without the feature [`Flaw::is_on`] is
 //! constant, and what it guards is not in the program.

@@ -27,12 +27,12 @@ fn readme() {
 
 #[test]
 fn start_here() {
-    works(["docs/START.md".to_owned()]);
+    works(["docs/quickstart.md".to_owned()]);
 }
 
 #[test]
 fn coming_from() {
-    works(["docs/COMING_FROM.md".to_owned()]);
+    works(["docs/migration/from-zookeeper-consul-redis.md".to_owned()]);
 }
 
 #[test]

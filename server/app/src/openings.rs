@@ -49,7 +49,7 @@ fn peers(config: &Config) -> Door {
         remedy: if has_proof {
             "Once all members have the secret or certificates, start each without --peer-allow-plain"
         } else {
-            "Make a secret by `coracle cert secret FILE`, and start all members with --peer-secret-file FILE; /docs/PEERS says how without a standstill"
+            "Make a secret by `coracle cert secret FILE`, and start all members with --peer-secret-file FILE; /docs/operations/peer-authentication says how without a standstill"
         },
     }
 }
@@ -62,7 +62,7 @@ fn clients(config: &Config, is_closed: bool) -> Door {
             && config.tls_client_auth != ClientAuth::Required
             && !is_closed,
         danger: "Whoever reaches the port for clients can read and change everything",
-        remedy: "`coracle init` closes it without a restart; /docs/SECURITY says how while programs use it",
+        remedy: "`coracle init` closes it without a restart; /docs/operations/authentication says how while programs use it",
     }
 }
 

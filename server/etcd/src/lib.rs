@@ -1,6 +1,6 @@
 //! ① ⑦ The protocols of etcd: version 3 by gRPC and by JSON, from one table of methods, and version 2.
 //!
-//! What is routed stands in [`methods`]; what differs from etcd in `docs/ETCD.md`.
+//! What is routed stands in [`methods`]; what differs from etcd in `docs/migration/etcd-compatibility.md`.
 
 mod call;
 mod deadline;

@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn each_method_has_its_row_in_the_docs() {
-        let page = include_str!("../../../docs/ETCD.md");
+        let page = include_str!("../../../docs/migration/etcd-compatibility.md");
         for method in METHODS {
             let name = method.grpc.rsplit_once('/').map_or(method.json, |(_, name)| name);
             assert!(page.contains(&format!("`{name}`")), "{name}");

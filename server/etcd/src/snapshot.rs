@@ -1,4 +1,4 @@
-//! ① ⑦ `Maintenance.Snapshot`: the keys and leases as a file that etcd restores (`docs/MOVING.md`).
+//! ① ⑦ `Maintenance.Snapshot`: the keys and leases as a file that etcd restores (`docs/migration/import-from-etcd.md`).
 
 use std::sync::Arc;
 use std::time::Duration;

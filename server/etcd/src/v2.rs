@@ -1,4 +1,4 @@
-//! ① ⑦ The door for version 2: keys in a tree, by forms and JSON. What differs from etcd stands in `docs/ETCD_V2.md`.
+//! ① ⑦ The door for version 2: keys in a tree, by forms and JSON. What differs from etcd stands in `docs/migration/etcd-v2.md`.
 
 mod ask;
 mod cluster;

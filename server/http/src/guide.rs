@@ -24,22 +24,22 @@ const CONTENTS: &[(&str, &[&str])] = &[
     (
         "Guide",
         &[
-            "START",
-            "COMING_FROM",
-            "ETCD",
-            "ETCD_V2",
-            "INSTALLING",
-            "OPERATING",
-            "SECURITY",
-            "TOKENS",
-            "TLS",
-            "PEERS",
-            "SIZING",
-            "UPGRADING",
-            "BACKUP",
-            "MOVING",
-            "MONITORING",
-            "TRACING",
+            "quickstart",
+            "migration/from-zookeeper-consul-redis",
+            "migration/etcd-compatibility",
+            "migration/etcd-v2",
+            "operations/install",
+            "operations/clustering",
+            "operations/authentication",
+            "operations/access-tokens",
+            "operations/tls",
+            "operations/peer-authentication",
+            "operations/sizing",
+            "operations/upgrade",
+            "operations/backup-restore",
+            "migration/import-from-etcd",
+            "operations/monitoring",
+            "operations/tracing",
         ],
     ),
     (
@@ -59,7 +59,17 @@ const CONTENTS: &[(&str, &[&str])] = &[
             "recipes/transactions",
         ],
     ),
-    ("Reference", &["HTTP", "problems/README", "GUARANTEES", "LIMITATIONS", "PERFORMANCE", "GLOSSARY"]),
+    (
+        "Reference",
+        &[
+            "reference/http-api",
+            "reference/errors/README",
+            "concepts/consistency-and-guarantees",
+            "concepts/limitations",
+            "reference/performance",
+            "reference/glossary",
+        ],
+    ),
 ];
 
 /// `GET /docs`: every endpoint, beside the contents of the guide; `q=` searches the pages.
@@ -86,7 +96,8 @@ pub async fn page(call: Call) -> Answer {
 pub async fn problem(call: Call) -> Answer {
     let name = call.name(1)?;
     call.query.done()?;
-    let known = name.parse::<Code>().ok().and_then(|code| Some((code, find(&format!("problems/{code}"))?)));
+    let known =
+        name.parse::<Code>().ok().and_then(|code| Some((code, find(&format!("reference/errors/{code}"))?)));
     let Some((code, (page, text))) = known else {
         return Err(Refused::from(Problem::new(Code::RouteNotFound, format!("no such problem code={name}"))));
     };
@@ -130,7 +141,7 @@ fn find(name: &str) -> Option<(&'static str, &'static str)> {
 
 /// Where a page is served.
 fn address(name: &str) -> String {
-    match name.strip_prefix("problems/").filter(|code| *code != "README") {
+    match name.strip_prefix("reference/errors/").filter(|code| *code != "README") {
         Some(code) => format!("/problems/{code}"),
         None => format!("/docs/{}", name.trim_end_matches("/README")),
     }
@@ -170,7 +181,7 @@ mod tests {
             let page = framed(title(text), &html::page(name, text));
             for link in page.split("href=\"/").skip(1).filter_map(|rest| rest.split('"').next()) {
                 let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
-                let path = path.replace("problems/", "docs/problems/");
+                let path = path.replace("problems/", "docs/reference/errors/");
                 let Some(target) = path.strip_prefix("docs/") else {
                     assert!(["docs", "openapi.json"].contains(&&*path), "{name}: /{link}");
                     continue;
@@ -185,7 +196,8 @@ mod tests {
     #[test]
     fn every_problem_says_what_to_do() {
         for code in Code::ALL {
-            let (_, text) = find(&format!("problems/{code}")).unwrap_or_else(|| panic!("{code} has no page"));
+            let (_, text) =
+                find(&format!("reference/errors/{code}")).unwrap_or_else(|| panic!("{code} has no page"));
             assert!(plain(*code, text).contains("What to do. "), "{code}");
         }
     }

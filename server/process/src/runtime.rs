@@ -29,7 +29,7 @@ const CLOSING: Duration = Duration::from_millis(500);
 const EVENTS: usize = 16;
 
 /// One thread serves small machines best: nothing is handed between threads, and log and checkpoint have their own
-/// anyway (docs/PERFORMANCE.md). With many cores, half of them.
+/// anyway (docs/reference/performance.md). With many cores, half of them.
 fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut builder = match if threads > 0 { threads } else { (cores / 2).clamp(1, 8) } {

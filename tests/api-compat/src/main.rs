@@ -38,7 +38,7 @@ fn main() -> ExitCode {
                 eprintln!("error: {finding}\n");
             }
             eprintln!(
-                "API compatibility errors: {}. See docs/adr/0032-released-types-keep-their-shape.md.",
+                "API compatibility errors: {}. See docs/internals/adr/0032-released-types-keep-their-shape.md.",
                 findings.len()
             );
             ExitCode::FAILURE

@@ -1,4 +1,4 @@
-//! Records as Markdown, for people and for docs/PERFORMANCE.md.
+//! Records as Markdown, for people and for docs/reference/performance.md.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The steps of docs/PEERS.md, under writes.
+//! The steps of docs/operations/peer-authentication.md, under writes.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The files of `deploy/monitoring` and `docs/MONITORING.md`, against what nodes serve and against a real Prometheus.
+//! The files of `deploy/monitoring` and `docs/operations/monitoring.md`, against what nodes serve and against a real Prometheus.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::{Samples, at, open_port};
 
-const PAGE: &str = include_str!("../../../docs/MONITORING.md");
+const PAGE: &str = include_str!("../../../docs/operations/monitoring.md");
 const ALERTS: &str = include_str!("../../../deploy/monitoring/alerts.yml");
 const ALERT_TESTS: &str = include_str!("../../../deploy/monitoring/alerts.test.yml");
 const CONFIGURATION: &str = include_str!("../../../deploy/monitoring/prometheus.yml");

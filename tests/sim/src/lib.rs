@@ -1,4 +1,4 @@
-//! Whole clusters in one thread, each life from one seed (docs/SIMULATION.md).
+//! Whole clusters in one thread, each life from one seed (docs/internals/simulation.md).
 //!
 //! A [`Plan`] is drawn from the seed. [`live`] builds a `world`, starts a `cluster` of real nodes in it, and runs each
 //! `fault` and each `load` of the plan. Loads judge what their callers were told by the `ledger`.

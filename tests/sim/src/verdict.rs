@@ -9,7 +9,7 @@ pub type Verdict = Result<(), Violation>;
 /// A broken promise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The letters of a rule in docs/GUARANTEES.md.
+    /// The letters of a rule in docs/concepts/consistency-and-guarantees.md.
     pub rule: &'static str,
     /// The key or name that it is about, or nothing. The story leaves out calls about others.
     pub subject: String,

@@ -43,7 +43,7 @@ fn a_misspelt_name_is_refused_with_the_right_ones() {
 
 #[test]
 fn each_flaw_stands_in_the_manual() {
-    let manual = include_str!("../../../docs/SIMULATION.md");
+    let manual = include_str!("../../../docs/internals/simulation.md");
     for flaw in Flaw::ALL {
         assert!(manual.contains(&format!("| `{flaw:?}` |")), "{flaw:?}");
     }

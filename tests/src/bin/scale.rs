@@ -4,7 +4,7 @@
 //! `scale sessions --count 100000 --within 120`: so many sessions expire in one moment, so many seconds from now.
 //! `scale backup --bytes 1073741824 --size 1024`: how long a backup of so much takes, and how others fare meanwhile.
 //! `scale failover --count 20`: the leader is killed so often; how long nothing is written, and how fast it is back.
-//! `scale memory --count 50000`, `scale learner --count 40000`: the figures of `docs/SIZING.md`.
+//! `scale memory --count 50000`, `scale learner --count 40000`: the figures of `docs/operations/sizing.md`.
 
 use std::time::Duration;
 

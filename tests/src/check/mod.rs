@@ -1,4 +1,4 @@
-//! Whether a history fits a log: rules C1–C7, C10, C13, L1–L4, L7, S3 of docs/GUARANTEES.md.
+//! Whether a history fits a log: rules C1–C7, C10, C13, L1–L4, L7, S3 of docs/concepts/consistency-and-guarantees.md.
 //!
 //! Each reply carries its revision, so this needs no search: an answer is right if it is what the log replayed up to
 //! that revision says, and the log is a linearization if its revisions respect real time.

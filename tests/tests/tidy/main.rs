@@ -187,7 +187,7 @@ fn files_fit_a_reader() {
 fn every_problem_has_its_page() {
     let codes: BTreeSet<String> = read("api/src/code.rs").lines().filter_map(problem_code).collect();
     assert!(codes.len() > 60, "codes are no longer found in api/src/code.rs");
-    let folder = "docs/problems/";
+    let folder = "docs/reference/errors/";
     let pages: BTreeSet<String> = tracked(|path| path.starts_with(folder) && path.ends_with(".md"))
         .into_iter()
         .map(|path| path[folder.len()..path.len() - 3].to_owned())
@@ -240,10 +240,10 @@ fn rust_on_a_page_is_part_of_a_program() {
     none(&wrong);
 }
 
-/// What docs/GUARANTEES.md names as showing a rule is there: conversations, and tests by their module and name.
+/// What docs/concepts/consistency-and-guarantees.md names as showing a rule is there: conversations, and tests by their module and name.
 #[test]
 fn every_rule_is_shown_by_something() {
-    let page = "docs/GUARANTEES.md";
+    let page = "docs/concepts/consistency-and-guarantees.md";
     let folders = ["recipes/testdata", "core/store/testdata", "server/testdata"];
     let sources: Vec<(String, String)> =
         tracked(|path| path.ends_with(".rs")).into_iter().map(|path| (path.clone(), read(&path))).collect();

@@ -1,4 +1,4 @@
-//! The one way in which this program runs another (docs/adr/0020).
+//! The one way in which this program runs another (docs/internals/adr/0020).
 //!
 //! A command is our direct child and leads a process group of its own. That group outlives neither us nor its [`Lease`],
 //! unless the command has exited by itself before.

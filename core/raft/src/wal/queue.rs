@@ -255,7 +255,7 @@ impl Shared {
         if let Some(committed) = state.stamp.committed.filter(|committed| Some(*committed) > last) {
             drop(state);
             let reason = format!(
-                "the leader does not have what was acknowledged: it goes on after log entry {}, and this node holds what was acknowledged up to {}. A member has voted without its data. Keep this directory: see \"Acknowledged writes are missing\" in docs/OPERATING.md",
+                "the leader does not have what was acknowledged: it goes on after log entry {}, and this node holds what was acknowledged up to {}. A member has voted without its data. Keep this directory: see \"Acknowledged writes are missing\" in docs/operations/clustering.md",
                 last.map_or(0, |id| id.index),
                 committed.index
             );

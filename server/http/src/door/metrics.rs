@@ -1,4 +1,4 @@
-//! Metrics: prefix `coracle_`, base units. `docs/MONITORING.md` has a row for each.
+//! Metrics: prefix `coracle_`, base units. `docs/operations/monitoring.md` has a row for each.
 
 mod contents;
 mod node;

@@ -14,9 +14,10 @@ use crate::say::respond;
 
 const TITLE: &str = concat!("Coracle ", env!("CARGO_PKG_VERSION"));
 const WHAT: &str = "A coordination service: keys, locks, elections, queues, topics and services over HTTP.";
-const CLOSED: &str = "This cluster is closed: /docs/SECURITY says how to tell it who you are.";
+const CLOSED: &str =
+    "This cluster is closed: /docs/operations/authentication says how to tell it who you are.";
 const LINKS: [(&str, &str); 6] = [
-    ("/docs/START", "first steps and the guide"),
+    ("/docs/quickstart", "first steps and the guide"),
     ("/docs", "the reference of every endpoint"),
     ("/openapi.json", "the same for programs"),
     ("/readyz?verbose", "health"),

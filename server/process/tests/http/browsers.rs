@@ -34,7 +34,7 @@ async fn links_stay_within_the_prefix_of_a_proxy() {
     ] {
         let page = client.call("GET", path, &[HTML], b"").await.text();
         assert!(!page.contains("href=\"/") && !page.contains("action=\"/"), "{path}");
-        assert!(page.contains(&format!("href=\"./{up}docs/START\"")), "{path}");
+        assert!(page.contains(&format!("href=\"./{up}docs/quickstart\"")), "{path}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! The tables of endpoints in docs/HTTP.md, made of the same rows as the document.
+//! The tables of endpoints in docs/reference/http-api.md, made of the same rows as the document.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -25,13 +25,14 @@ const PLAIN: &[&str] = &["json", "ndjson", "sse"];
 
 #[test]
 fn of_endpoints_is_made_of_the_rows() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/HTTP.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/http-api.md");
     let committed = std::fs::read_to_string(&path).unwrap();
     let mut page = committed.clone();
     for family in DOCUMENT["tags"].as_array().unwrap() {
         let name = family["name"].as_str().unwrap();
         let begin = format!("<!-- made: {name} -->\n");
-        let (before, rest) = page.split_once(&begin).unwrap_or_else(|| panic!("docs/HTTP.md has no {begin}"));
+        let (before, rest) =
+            page.split_once(&begin).unwrap_or_else(|| panic!("docs/reference/http-api.md has no {begin}"));
         let (_, after) = rest.split_once(END).expect("an end of what is made");
         page = format!("{before}{begin}{}{END}{after}", made(family));
     }
@@ -42,7 +43,7 @@ fn of_endpoints_is_made_of_the_rows() {
     let differs = committed.lines().zip(page.lines()).find(|(old, new)| old != new);
     assert!(
         committed == page,
-        "a table of docs/HTTP.md is another, first line (committed, made): {differs:#?}\n\
+        "a table of docs/reference/http-api.md is another, first line (committed, made): {differs:#?}\n\
          REWRITE=1 cargo test -p coracle-server --test http document:: writes it; then read the diff"
     );
 }

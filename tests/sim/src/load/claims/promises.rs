@@ -145,7 +145,7 @@ impl<T> Case<'_, T> {
         Ok(())
     }
 
-    /// Until when something may be there because of this request: "Giving up" in docs/HTTP.md.
+    /// Until when something may be there because of this request: "Giving up" in docs/reference/http-api.md.
     fn wants_until(&self) -> Time {
         let Self { scene, visit: Visit { manner, has_askers, let_go, released, .. }, request, .. } = self;
         let has_spoken = !request.words.borrow().is_empty();
