@@ -1,12 +1,13 @@
-//! What openraft names of the crate `base2histogram`, without a function.
+//! This crate replaces `base2histogram` with no-op versions of the items that openraft uses.
 //!
-//! openraft keeps histograms that only its feature `runtime-stats` lets anybody read. The first of them builds the tables of
-//! all sixteen precisions: 26 MiB, half of an empty node. This goes when either of the two crates no longer does that.
+//! openraft keeps histograms that can be read only with its `runtime-stats` feature. Creating the first one builds
+//! the tables for all sixteen precisions, which take 26 MiB, half the memory of an empty node. Remove this crate once
+//! either openraft or `base2histogram` stops doing that.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Records nothing.
+/// A histogram that discards every sample.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram<T = ()>(PhantomData<T>);
 
@@ -26,7 +27,7 @@ impl<T> Histogram<T> {
     }
 }
 
-/// Of no samples.
+/// Percentiles of an empty histogram. All fields are zero.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PercentileStats {
     pub samples: u64,
@@ -46,7 +47,7 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Draws nothing.
+/// A chart that renders nothing.
 #[derive(Debug, Clone, Default)]
 pub struct AsciiChart;
 

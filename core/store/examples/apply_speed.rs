@@ -1,9 +1,11 @@
-//! How long the store takes for one entry, and for a million keys: `cargo run --release --example apply_speed`.
+//! Measures the time to apply one entry and to load a million keys.
+//!
+//! Run it with `cargo run --release --example apply_speed`.
 
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "a stopwatch stands outside the store"
+    reason = "the benchmark reads the clock outside the store"
 )]
 
 use std::collections::BTreeMap;
@@ -41,7 +43,7 @@ fn compact(store: &mut Store, time: Timestamp) {
     }
 }
 
-/// Time this thread has had a processor, so that a busy machine does not blur the figures.
+/// Returns this thread's CPU time in nanoseconds, which other load on the machine does not distort.
 fn on_processor() -> u128 {
     let schedule = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     schedule.split(' ').next().and_then(|nanoseconds| nanoseconds.parse().ok()).unwrap_or(0)
@@ -53,14 +55,14 @@ fn timed<T>(what: &str, count: u64, work: impl FnOnce() -> T) -> T {
     let (took, processor) = (begin.0.elapsed(), on_processor() - begin.1);
     let each = processor / u128::from(count);
     println!(
-        "{what:44} {:6} ms, on processor {:6} ms, {each:6} ns each",
+        "{what:44} {:6} ms, CPU time {:6} ms, {each:6} ns each",
         took.as_millis(),
         processor / 1_000_000
     );
     result
 }
 
-/// Resident memory, where the system tells it.
+/// Prints the resident memory, if the system reports it.
 fn resident(what: &str) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     if let Some(line) = status.lines().find(|line| line.starts_with("VmRSS")) {
@@ -104,9 +106,9 @@ fn main() {
     let loaded = timed("load the rows", keys, || {
         let mut loader = Loader::new(Box::new(NoProgram));
         for ((table, key), value) in &disk {
-            loader.row(*table, key, value).expect("rows of a store");
+            loader.row(*table, key, value).expect("the rows come from a store");
         }
-        loader.finish().expect("a whole store")
+        loader.finish().expect("the rows are complete")
     });
     println!("{} keys, {} bytes, hash {:032x}", loaded.key_count(), loaded.live_bytes(), loaded.hash());
 }

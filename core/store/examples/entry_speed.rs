@@ -1,9 +1,11 @@
-//! What an idempotency key costs, and how long the longest entries take: `cargo run --release --example entry_speed`.
+//! Measures the cost of an idempotency key and the time to apply the slowest entries.
+//!
+//! Run it with `cargo run --release --example entry_speed`.
 
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "a stopwatch stands outside the store"
+    reason = "the benchmark reads the clock outside the store"
 )]
 
 use std::hint::black_box;
@@ -53,14 +55,14 @@ fn compact(store: &mut Store) {
     drop(store.take_delta());
 }
 
-/// Resident memory in bytes, where the system tells it.
+/// Returns the resident memory in bytes, or 0 if the system does not report it.
 fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap_or(0) * 1024
 }
 
-/// Time this thread has had a processor, so that a busy machine does not blur the figures.
+/// Returns this thread's CPU time in nanoseconds, which other load on the machine does not distort.
 fn on_processor() -> u64 {
     let schedule = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     schedule.split(' ').next().and_then(|nanoseconds| nanoseconds.parse().ok()).unwrap_or(0)
@@ -72,7 +74,7 @@ fn keyed_puts(keyed: bool) -> Store {
     for first in (0..KEYED).step_by(1_000) {
         let commands: Vec<_> = (first..first + 1_000)
             .map(|number| {
-                // Of version 7, ten a millisecond.
+                // Version 7 UUIDs, ten per millisecond.
                 let (time, rest) =
                     (1_800_000_000_000 + number / 10, number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
                 let key = format!(
@@ -97,7 +99,7 @@ fn keyed_puts(keyed: bool) -> Store {
     }
     compact(&mut store);
     let grown = resident().saturating_sub(memory);
-    println!("put, keyed={keyed}: {} ns and {} bytes that stay", spent / KEYED, grown / KEYED);
+    println!("put, keyed={keyed}: {} ns and {} bytes retained", spent / KEYED, grown / KEYED);
     store
 }
 
@@ -109,9 +111,9 @@ fn main() {
     let begin = Instant::now();
     let mut loader = Loader::new(Box::new(NoProgram));
     for row in &rows {
-        loader.row(row.table, &row.key, row.value.as_ref().expect("a value")).expect("rows of a store");
+        loader.row(row.table, &row.key, row.value.as_ref().expect("a value")).expect("valid row");
     }
-    let again = loader.finish().expect("a whole store");
+    let again = loader.finish().expect("the rows are complete");
     println!("a checkpoint of them has {bytes} bytes and loads in {:?}", begin.elapsed());
     drop((store, rows, again));
 
@@ -124,7 +126,7 @@ fn main() {
     };
     fill(&mut store);
     let (reply, took) = apply(&mut store, Action::One(delete("")));
-    println!("a slice of a delete by prefix: {took:?} {:?}", reply.result);
+    println!("one batch of a delete by prefix: {took:?} {:?}", reply.result);
     fill(&mut store);
     let then = (0..40).map(|folder| delete(&format!("{folder:02}/"))).collect();
     let all = Transaction { conditions: Vec::new(), then, otherwise: Vec::new() };

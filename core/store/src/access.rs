@@ -1,7 +1,8 @@
-//! Who may do what: roles, users and tokens, as keys of a family of their own. From level 6 on.
+//! Authentication and authorization: roles, users and tokens, stored as keys of [`ResourceType::AUTH`].
 //!
-//! A cluster is open until it is closed. From then on each entry is judged before anything of it is done or answered
-//! ([`Judge`]), and readers ask the same [`Rights`] where they look. No secret is here: only hashes enter the log.
+//! Requires feature level 6. Authentication is disabled by default. Once it is enabled, the [`Authorizer`] checks each
+//! entry before any part of it is applied or replied to, and reads check the same [`Rights`] on the node that serves
+//! them. The store holds no secrets: only hashes enter the log.
 
 mod change;
 mod evict;
@@ -28,10 +29,10 @@ pub use rule::{Names, Need, Privilege, Rule, Verb, Verbs};
 pub use self_service::{OWN_TOKENS, own_token_name};
 pub(crate) use waits::Waits;
 
-/// What is kept of a token: its SHA-256.
+/// A 32-byte hash. A token's secret is stored only as its SHA-256.
 pub type Digest = ByteArray<32>;
 
-/// Rules, and how much each of those who have them may take.
+/// A set of rules, and the resource limits for each principal that has the role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Role {
     #[n(0)]
@@ -40,10 +41,10 @@ pub struct Role {
     pub limits: Limits,
 }
 
-/// `None` is no limit. The first three are counted by each node for itself.
+/// The resource limits of a role. `None` means unlimited. Each node counts `rate`, `streams` and `waits` separately.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Limits {
-    /// Requests a second.
+    /// Requests per second.
     #[n(0)]
     pub rate: Option<u64>,
     #[n(1)]
@@ -52,12 +53,12 @@ pub struct Limits {
     pub waits: Option<u64>,
     #[n(3)]
     pub sessions: Option<u64>,
-    /// Of all that lies under the names which the role may write, whoever wrote it.
+    /// Total size of the data under the names that the role may write, regardless of who wrote it.
     #[n(4)]
     pub bytes: Option<u64>,
 }
 
-/// A person or a program, known by a password, by a certificate with its name, or by a token that speaks for it.
+/// A person or program that authenticates with a password, a certificate in its name, or a token issued for it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct User {
     #[n(0)]
@@ -66,7 +67,7 @@ pub struct User {
     pub password: Option<Password>,
 }
 
-/// What argon2id has made of a password.
+/// An argon2id password hash with its parameters. The `Debug` output hides all fields.
 #[derive(Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Password {
     #[n(0)]
@@ -85,11 +86,12 @@ impl std::fmt::Debug for Password {
     }
 }
 
+/// A stored access token or login token.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Token {
     #[n(0)]
     pub digest: Digest,
-    /// Whom it speaks for. Without a user it has roles of its own.
+    /// The user that the token authenticates as. A token without a user has its own roles.
     #[n(1)]
     pub user: Option<Box<str>>,
     #[n(2)]
@@ -122,7 +124,9 @@ impl Token {
 
 pub const WEEK: Millis = Millis(7 * 86_400_000);
 
-/// What has proven a principal, other than a certificate. What is asked by it is refused once it has ended.
+/// Identifies the token or password that authenticated a principal. Client certificates have no such ID.
+///
+/// A command that carries it is rejected once the credential has expired or been revoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Basis {
     #[n(0)]
@@ -132,12 +136,12 @@ pub enum Basis {
     Password(#[n(0)] ByteArray<16>),
 }
 
-/// What lies in the family: the first byte of a name.
+/// The kind of a key in [`ResourceType::AUTH`]. It is stored as the first byte of the key's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 #[repr(u8)]
 pub enum Kind {
-    /// One key, while the cluster is closed.
+    /// A single key that exists while authentication is enabled.
     #[n(0)]
     Closed = b'c',
     #[n(1)]
@@ -146,7 +150,7 @@ pub enum Kind {
     User = b'u',
     #[n(3)]
     Token = b'v',
-    /// The token that a password has got: under its user, a zero, its revision.
+    /// A token issued by a password login. Its name is the user, a zero byte, and the revision of the login.
     #[n(4)]
     Login = b'w',
 }
@@ -157,7 +161,7 @@ impl Kind {
         Key::new(Family::ACCESS, &[self as u8]).within(&[name.as_bytes()])
     }
 
-    /// The kind of a key of the family, and its name.
+    /// Splits a key of [`ResourceType::AUTH`] into its kind and name.
     #[must_use]
     pub fn of(key: &Key) -> Option<(Self, &str)> {
         let (kind, name) = key.name().split_first()?;
@@ -166,23 +170,25 @@ impl Kind {
     }
 }
 
-/// Why an entry is not its principal's to make, or a change of access cannot be.
+/// The reason why a principal may not run a command, or why a change to roles, users or tokens is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Denial {
-    /// Nobody has this name, or has it any more.
+    /// The principal is unknown, or its credential is no longer valid.
     #[n(0)]
     Stranger,
+    /// The principal lacks this permission.
     #[n(1)]
     Lacks(#[n(0)] Need),
-    /// Which limit of its roles, and that limit.
+    /// A limit was reached: its name and its value.
     #[n(2)]
     Limit(#[n(0)] Box<str>, #[n(1)] u64),
+    /// The role, user or token does not exist.
     #[n(3)]
     Missing(#[n(0)] Kind, #[n(1)] Box<str>),
-    /// It is there, or not as the change has found it.
+    /// The role, user or token already exists, or differs from what the change expected.
     #[n(4)]
     Other(#[n(0)] Kind, #[n(1)] Box<str>),
-    /// The cluster would be closed to everybody who can change that.
+    /// The change would leave authentication enabled with no administrator who can log in.
     #[n(5)]
     LastAdmin,
 }
@@ -202,13 +208,13 @@ impl Principal {
         Self([TOKEN, name].concat().into())
     }
 
-    /// The nodes themselves, who may do everything.
+    /// The principal of the cluster's own nodes, which has every permission.
     #[must_use]
     pub fn cluster() -> Self {
         Self(CLUSTER.into())
     }
 
-    /// Somebody who has proven nothing that counts here. What it is called only keeps its idempotency keys apart.
+    /// An unauthenticated client. The name that it gives is used only to keep its idempotency keys separate.
     #[must_use]
     pub fn stranger(called: Option<&str>) -> Self {
         let called = called.map(|name| Self(name.into()));
@@ -221,14 +227,15 @@ impl Principal {
         self.0.strip_prefix(USER)
     }
 
-    /// Whether it is a user or a token.
+    /// Returns whether this principal is a user or a token.
     #[must_use]
     pub fn is_known(&self) -> bool {
         self.0.starts_with(USER) || self.0.starts_with(TOKEN)
     }
 }
 
-/// Whether somebody may do less after it. Logins come and expire all the time, and wake nobody.
+/// Returns whether `event` may reduce a principal's access. The creation and expiry of logins are excluded, because
+/// they are frequent and should not wake anything.
 #[must_use]
 pub fn may_take_away(event: &Event) -> bool {
     let is_routine = || {
@@ -238,11 +245,11 @@ pub fn may_take_away(event: &Event) -> bool {
     event.key.family() == Family::ACCESS && !is_routine()
 }
 
-/// What a key of the family holds.
+/// Decodes the value of a key that the store wrote for access control.
 ///
 /// # Panics
-/// If it is of another kind.
+/// If the value is not a `T`.
 #[must_use]
 pub fn decoded<T: for<'b> Decode<'b, ()>>(value: &[u8]) -> T {
-    minicbor::decode(value).expect("only the store writes them")
+    minicbor::decode(value).expect("only the store writes these values, so they must decode")
 }

@@ -1,4 +1,7 @@
-//! ⑤ Applying an entry: log time, the rights, the remembered reply, the guards, the action, the reply.
+//! Applies one log entry to the state.
+//!
+//! The steps are: advance log time, authorize the command, look up its idempotency key, check its guards, run its
+//! action, and record the reply. A rejected action is rolled back completely.
 
 use std::sync::Arc;
 
@@ -21,14 +24,15 @@ use crate::store::{State, Store};
 use crate::txn::{Txn, View};
 
 impl Store {
-    /// Apply one log entry. Total: any bytes give a reply. Log time becomes `max(now, time)`.
+    /// Applies one log entry and advances log time to `max(now, time)`. Any input produces a reply: bytes that do not
+    /// decode are rejected with [`Rejection::Malformed`].
     pub fn apply(&mut self, time: Timestamp, command: &[u8]) -> Reply {
         let Self { state, program } = self;
         let before = state.now;
         state.now = state.now.max(time);
         state.replies.pass(state.level, before, state.now, state.settings.quota_bytes);
-        // Normally an `Advance` entry gets here first. Any other entry must not grant to an expired token either, so this
-        // is a revision of its own that stays if the command is refused.
+        // Normally an `Advance` entry gets here first. Any other entry must not grant to an expired token either, so
+        // this is a separate revision that stays if the command is rejected.
         if state.next_waiter_expiry().is_some_and(|at| at <= state.now) {
             state.trace = None;
             let _ = change(state, &**program, &Principal::cluster(), None, |entry| {
@@ -59,13 +63,13 @@ impl Store {
                 None => {}
             }
         }
-        // An entry that raises the level is still one of the level before.
+        // An entry that raises the feature level is itself applied at the previous level.
         let level = state.level;
         let result = run(state, &**program, &principal, &guards, action).map_err(|refusal| match refusal {
             Refusal::SessionExpired(id) => View::of(state).check_epoch(id).err().unwrap_or(refusal),
             refusal => refusal,
         });
-        // What is larger than the whole quota says nothing of how full that is.
+        // A write that is larger than the whole quota does not show that the store is full.
         if let Err(Refusal::QuotaExceeded(_, quota)) = result
             && let bytes = (command.len() + KEY_OVERHEAD) as u64
             && bytes <= quota
@@ -80,7 +84,8 @@ impl Store {
     }
 }
 
-/// The action, if it is the principal's to ask for. That comes first: a remembered reply shows what it may see no more.
+/// Unwraps the action and checks that the principal may run it. This comes before the idempotency lookup, because a
+/// stored reply may contain data that the principal is no longer allowed to see.
 fn judged(
     state: &State,
     program: &dyn Program,
@@ -134,7 +139,8 @@ fn run(
     }
 }
 
-/// Do an action whole, as one revision, or not at all. For `spared` see [`claim::end_stakes`].
+/// Runs `act` atomically: it commits as at most one revision, or is rolled back. For `spared`, see
+/// [`claim::end_released_claims`].
 pub(crate) fn change(
     state: &mut State,
     program: &dyn Program,
@@ -158,18 +164,19 @@ pub(crate) fn change(
     result
 }
 
-/// Whether the newest change is over its bound, if the history counts so many bytes of it.
+/// Returns whether the newest change exceeds [`CHANGE_BYTES`]. `counted` is its size as the history counts it, which
+/// excludes the names of content types.
 fn is_huge(state: &State, counted: usize) -> bool {
     let names = |change: &Arc<Change>| {
         let records = change.events.iter().flat_map(|event| [&event.record, &event.previous]).flatten();
         records.map(|record| record.content_type.name_bytes()).sum::<usize>()
     };
-    // The two names of an event are less than four times what is counted of it.
+    // An event's two content type names take less than four times its counted size, so small changes need no sum.
     counted > CHANGE_BYTES / 5
         && counted + state.history.change(state.revision).map_or(0, names) > CHANGE_BYTES
 }
 
-/// One entry being applied.
+/// The context in which one log entry is applied.
 pub(crate) struct Entry<'a> {
     pub txn: Txn<'a>,
     pub program: &'a dyn Program,
@@ -220,7 +227,7 @@ impl Entry<'_> {
                 state.incarnation.get_or_insert((incarnation, state.revision));
                 Ok(Outcome::None)
             }
-            // Below its level it is what it is to a build that does not know it.
+            // Below the action's feature level, reject it exactly as a version that does not know it would.
             Action::Claim(_)
             | Action::Etcd(_)
             | Action::Access(_)
@@ -243,7 +250,7 @@ impl Entry<'_> {
             return Err(Refusal::TooManyOperations(OPERATIONS as u64));
         }
         conditions.iter().try_for_each(|condition| check_condition(condition, self.txn.level()))?;
-        // Both branches are checked, so that a mistake does not wait for its day.
+        // Validate both branches, so that a mistake shows up before its branch is first chosen.
         written_once(&then, self.txn.revision())?;
         written_once(&otherwise, self.txn.revision())?;
         let view = self.txn.view();
@@ -261,8 +268,8 @@ impl Entry<'_> {
         Ok(Outcome::Transaction(TransactionOutcome { succeeded, results }))
     }
 
-    /// The operations in order. Sessions that are closed anywhere in the list all end where the first is closed, so
-    /// that nothing one of them leaves is granted to another.
+    /// Applies the operations in order. All sessions that the list closes end together at the first close, so that
+    /// nothing released by one of them is granted to another.
     fn operate_all(&mut self, operations: Vec<Operation>) -> Result<Vec<Outcome>, Refusal> {
         let closing: Vec<_> = operations.iter().filter_map(Operation::closes).collect();
         let mut outcomes = Vec::new().into_iter();
@@ -292,7 +299,7 @@ fn check_guards(view: View<'_>, program: &dyn Program, guards: &[Condition]) -> 
     Ok(())
 }
 
-/// Users' conditions are about users' keys.
+/// Checks that a condition on a key names a plain key, and not the internal state of a recipe.
 fn check_condition(condition: &Condition, level: Level) -> Result<(), Refusal> {
     match condition {
         Condition::Exists(key, _)
@@ -304,7 +311,7 @@ fn check_condition(condition: &Condition, level: Level) -> Result<(), Refusal> {
     }
 }
 
-/// Whether a condition holds; if not, with the program's reason if it is the program's condition.
+/// Evaluates a condition. If a recipe's condition is false, the error contains the recipe's reason.
 fn holds(view: View<'_>, program: &dyn Program, condition: &Condition) -> Result<(), Option<Refusal>> {
     let number = |key: &Key, of: fn(&Record) -> u64| view.get(key).map_or(0, |record| of(record));
     let held = match condition {
@@ -338,7 +345,7 @@ impl Comparison {
     }
 }
 
-/// The record as an answer carries it.
+/// Copies a record for use in a reply.
 pub(crate) fn answer(record: Option<&Arc<Record>>) -> Option<Record> {
     record.map(|record| Record::clone(record))
 }

@@ -1,8 +1,8 @@
-//! The bridge to disk: what changed since the last checkpoint, and all of it as rows.
+//! Converts the state to the rows of a checkpoint, either incrementally or in full.
 //!
-//! The store writes nothing itself. The raft crate takes a [`Delta`] under the state's lock (cheap: shared pointers),
-//! turns it into rows outside the lock, and writes them in one durable transaction with the applied log id.
-//! A snapshot is the same rows, all of them. The way back is the [`crate::Loader`].
+//! The store does no IO. The Raft crate takes a [`Delta`] under the state lock, which is cheap because it only copies
+//! shared pointers. It encodes the rows outside the lock and writes them in one durable transaction with the applied
+//! log ID. A snapshot consists of all rows. [`crate::Loader`] rebuilds a store from them.
 
 use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::sync::Arc;
@@ -29,9 +29,11 @@ pub enum Table {
     Head = 0,
     /// Key → record.
     Keys = 1,
-    /// First revision of a chunk (8 bytes, big endian) → encoded changes. A chunk is written once. Then the tombstones.
+    /// First revision of a chunk (8 bytes, big endian) → encoded changes. Each chunk is written once. The tombstones
+    /// follow the chunks.
     Changes = 2,
-    /// Remembered replies, many a row; of former levels principal and idempotency key → reply. Then the askers of claims.
+    /// Stored replies: first the legacy rows (principal and idempotency key → reply), then blocks of many replies per
+    /// row. The requesters of claims follow the replies.
     Replies = 3,
 }
 
@@ -47,22 +49,22 @@ pub struct Row {
     pub value: Option<Vec<u8>>,
 }
 
-/// One row where it stands, to write (`Some`) or remove (`None`).
+/// A borrowed row to write (`Some`) or remove (`None`).
 pub type RowRef<'a> = (Table, &'a [u8], Option<&'a [u8]>);
 
-/// Rows that can be gone through, as often as it takes: a disk may be full the first time.
+/// Rows that can be iterated more than once, because the first attempt to write them may find the disk full.
 ///
-/// Both are long work in one go, so they call `turn` again and again: there the caller may give way to others.
+/// Both methods can run for a long time, so they call `yield_now` often to let the caller give up the CPU.
 pub trait RowSource {
-    /// From the first row on.
+    /// Returns a cursor at the first row.
     fn rows(&self, turn: &mut dyn FnMut()) -> Box<dyn RowCursor + '_>;
 
-    /// Let go of all that the rows are made of.
+    /// Frees the data behind the rows.
     fn discard(self: Box<Self>, turn: &mut dyn FnMut());
 }
 
-/// Rows in table and key order, one row a key, each made when it is asked for and gone with the next: a checkpoint is a
-/// hundred megabytes of them.
+/// Yields rows in table and key order, one per key. A checkpoint can be a hundred megabytes, so each row is encoded on
+/// demand and is valid only until the next call.
 pub trait RowCursor {
     fn next(&mut self) -> Option<RowRef<'_>>;
 }
@@ -81,48 +83,48 @@ impl RowCursor for std::slice::Iter<'_, Row> {
     }
 }
 
-/// What changed since the previous delta was taken. Shares memory with the store.
+/// The changes since the previous delta was taken. It shares memory with the store.
 pub struct Delta {
-    /// Those before this one that were not written, oldest first.
+    /// Earlier deltas that could not be written, oldest first.
     earlier: Vec<Delta>,
     head: Vec<u8>,
     changes: Vec<Arc<Change>>,
-    /// Rows that are in no change.
+    /// Lease rows, which are not part of any change.
     leases: Vec<(Key, Option<Arc<Record>>)>,
     tombstones: Vec<(Key, Option<Tombstone>)>,
     former_replies: Vec<ReplyChange>,
     replies: Vec<SavedRow>,
-    /// Chunks (by first revision) that compaction has made needless.
+    /// The first revisions of the chunks that compaction has made obsolete.
     forgotten_chunks: Vec<Revision>,
-    /// How `changes` are cut into new chunks: the number of changes in each.
+    /// The number of `changes` in each new chunk.
     chunks: Vec<usize>,
-    /// What was compacted when the delta was taken: chunks up to here are not written any more.
+    /// The compact revision when the delta was taken. Changes up to it are not written to chunks.
     compacted: Revision,
     dirty: bool,
 }
 
 impl Delta {
-    /// Nothing to write: not even log time moved.
+    /// Returns whether there is nothing to write, not even a new log time.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.dirty
     }
 
-    /// Both as one, if `earlier` was taken before this one and could not be written.
+    /// Merges this delta with one that was taken before it and could not be written.
     #[must_use]
     pub fn after(mut self, mut earlier: Self) -> Self {
         let mut all = std::mem::take(&mut earlier.earlier);
         self.dirty |= earlier.dirty;
-        // Of several heads only the last is written.
+        // Only the last head row is written, so an earlier delta without other rows can be dropped.
         all.extend(earlier.has_rows().then_some(earlier));
         all.append(&mut self.earlier);
         self.earlier = all;
         self
     }
 
-    /// Whether it has any of its own beside the head.
+    /// Returns whether this delta has rows other than the head, not counting earlier deltas.
     fn has_rows(&self) -> bool {
-        // All fields by name, so that a new one is not forgotten.
+        // List all fields, so that adding one causes a compile error here.
         let Self {
             changes,
             leases,
@@ -152,7 +154,7 @@ impl RowSource for Delta {
         Box::new(DeltaRows::new(self, turn))
     }
 
-    /// Of a change that history has forgotten meanwhile, this is the end.
+    /// This frees the changes that have been compacted out of the history in the meantime.
     fn discard(self: Box<Self>, turn: &mut dyn FnMut()) {
         let Self { earlier, changes, former_replies, replies, .. } = *self;
         for part in earlier {
@@ -173,7 +175,7 @@ impl RowSource for Delta {
     }
 }
 
-/// The rows of a delta: which they are, and buffers for the one that is shown.
+/// A cursor over the rows of a delta, with buffers for the current row.
 struct DeltaRows<'a> {
     head: Option<&'a [u8]>,
     keys: btree_map::IntoIter<&'a Key, Option<&'a Arc<Record>>>,
@@ -199,7 +201,7 @@ impl<'a> DeltaRows<'a> {
         let mut chunks = BTreeMap::new();
         for part in delta.parts() {
             chunks.extend(part.forgotten_chunks.iter().map(|first| (*first, None)));
-            // Each is cut as it was when it was taken: that is how the store knows its chunks.
+            // Keep the chunk boundaries from when each part was taken, because the store tracks its chunks by them.
             for chunk in cut(&part.changes, &part.chunks, part.compacted) {
                 chunks.insert(chunk[0].revision, Some(chunk));
             }
@@ -266,7 +268,7 @@ impl RowCursor for DeltaRows<'_> {
     }
 }
 
-/// The chunks, without what is compacted.
+/// Splits `changes` into chunks of the given lengths, leaving out compacted changes.
 fn cut<'a>(
     changes: &'a [Arc<Change>],
     chunks: &'a [usize],
@@ -281,7 +283,7 @@ fn cut<'a>(
     })
 }
 
-/// What the checkpoint does not know yet, and what it has.
+/// Tracks the changes that the checkpoint lacks, and the chunks and head row that it has.
 #[derive(Default)]
 pub(crate) struct Unsaved {
     changes: Vec<Arc<Change>>,
@@ -301,7 +303,7 @@ impl Unsaved {
 }
 
 impl State {
-    /// Forget history up to `target`, but never what has not happened; at most one slice of it.
+    /// Compacts the history up to `target`, but not beyond the current revision. One call removes at most one batch.
     pub(crate) fn compact(&mut self, target: Revision) {
         let Self { history, tombstones, level, .. } = self;
         history.compact(target.min(self.revision), |change| {
@@ -320,7 +322,7 @@ impl State {
         }
     }
 
-    /// Forget all of it.
+    /// Compacts the whole history.
     pub(crate) fn forget_history(&mut self) {
         while self.history.compacted() < self.revision {
             self.compact(self.revision);
@@ -404,7 +406,7 @@ impl State {
     }
 }
 
-/// The value of a reply row.
+/// The value of a row that holds one reply stored below feature level 2.
 #[derive(Encode, Decode)]
 pub(crate) struct KeptRow {
     #[n(0)]
@@ -417,14 +419,14 @@ pub(crate) struct KeptRow {
     pub reply: Reply,
 }
 
-/// Length of the principal (2 bytes, big endian), principal, key.
+/// Encodes the key of a legacy reply row: length of the principal (2 bytes, big endian), principal, idempotency key.
 fn reply_key(principal: &Principal, key: &str) -> Vec<u8> {
     let name = principal.0.as_bytes();
     let length = u16::try_from(name.len()).expect("a principal's name is short");
     [&length.to_be_bytes(), name, key.as_bytes()].concat()
 }
 
-/// The principal and key of a reply row.
+/// Decodes the key of a legacy reply row into its principal and idempotency key.
 pub(crate) fn split_reply_key(key: &[u8]) -> Option<(Principal, Arc<str>)> {
     let (length, rest) = key.split_first_chunk::<2>()?;
     let (name, key) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
@@ -439,7 +441,7 @@ impl From<&Kept> for KeptRow {
     }
 }
 
-/// Append a value to a buffer that is empty.
+/// Encodes a value into `buffer`, which must be empty.
 fn encode(value: impl Encode<()>, buffer: &mut Vec<u8>) -> &[u8] {
     minicbor::encode(value, &mut *buffer).expect("writing to memory cannot fail");
     buffer

@@ -1,7 +1,7 @@
-//! The disk form of history: runs of consecutive changes, each readable alone.
+//! Encodes the history for the checkpoint, as chunks of consecutive changes that can each be decoded alone.
 //!
-//! The previous record of an event is left out when the same chunk has it anyway, as the new record of an earlier
-//! event of that key. So a hot key is written once a change, and an old chunk can still be dropped whole.
+//! An event's previous record is omitted if the same chunk already has it as the new record of an earlier event. So a
+//! hot key's value is written once per change, and an old chunk can still be deleted as a whole.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,21 +14,21 @@ use crate::hash;
 use crate::ids::{Key, Revision, Timestamp};
 use crate::record::{Change, Event, Record};
 
-/// A chunk is closed before it would be longer than so many bytes, by estimate. The database gives a value a power of
-/// two of pages to itself: this is just under one, with room for the key, the checksums and an estimate too low.
+/// The maximum estimated size of a chunk. The database allocates a power of two of pages for each value. This size is
+/// just below one, and leaves space for the key, the checksums and an underestimate.
 const CHUNK_BYTES: usize = 64 * 1024 - 512;
 
-/// Bytes of an encoded change, event and record beside keys and values: what they are with revisions above 2^32.
+/// Encoded bytes per change, event and record, excluding keys and values, for revisions above 2^32.
 const CHANGE_OVERHEAD: usize = 20;
 const EVENT_OVERHEAD: usize = 6;
 const RECORD_OVERHEAD: usize = 28;
 
-/// Cuts changes into chunks as they come, while they are at hand: the state's lock is not held to look at all again.
+/// Assigns changes to chunks as they are applied, so that the state lock need not be held to scan them again.
 #[derive(Default)]
 pub(crate) struct Cutter {
-    /// The number of changes in each chunk that is closed.
+    /// The number of changes in each completed chunk.
     closed: Vec<usize>,
-    /// First revision, number of changes and bytes of the one that is open, if it has any.
+    /// The first revision, number of changes and size of the current chunk, if it is not empty.
     first: Revision,
     count: usize,
     bytes: usize,
@@ -49,7 +49,7 @@ impl Cutter {
         self.bytes += bytes;
     }
 
-    /// The number of changes in each chunk, and begin anew.
+    /// Returns the number of changes in each chunk, and resets the splitter.
     pub fn take(&mut self) -> Vec<usize> {
         let Self { mut closed, count, .. } = std::mem::take(self);
         closed.extend((count > 0).then_some(count));
@@ -57,7 +57,7 @@ impl Cutter {
     }
 }
 
-/// About what a change takes in a chunk that begins at `first`.
+/// Estimates the encoded size of a change in a chunk that starts at revision `first`.
 fn encoded_bytes(change: &Change, first: Revision) -> usize {
     let record = |record: &Option<Arc<Record>>| {
         record.as_ref().map_or(0, |record| record.value.len() + RECORD_OVERHEAD)
@@ -70,7 +70,7 @@ fn encoded_bytes(change: &Change, first: Revision) -> usize {
     CHANGE_OVERHEAD + change.events.iter().map(event).sum::<usize>()
 }
 
-/// How an encoded event gives its previous record.
+/// Tags that specify how an event's previous record is encoded.
 mod previous {
     /// The key did not exist.
     pub const NONE: u8 = 0;
@@ -105,7 +105,7 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, first: Revision, changes: &[Arc<Change>]
     Ok(())
 }
 
-/// The changes of a chunk. `shared` may know a record already, so that it is not held twice.
+/// Decodes a chunk. `shared` returns a record that is already in memory, if there is one, to avoid a second copy.
 pub(crate) fn decode(
     bytes: &[u8],
     shared: &dyn Fn(&Key, Revision) -> Option<Arc<Record>>,
@@ -119,7 +119,7 @@ pub(crate) fn decode(
     let mut changes = Vec::new();
     while d.position() < bytes.len() {
         let (revision, time) = (Revision(d.u64()?), Timestamp(d.u64()?));
-        let count = d.array()?.ok_or_else(|| Error::message("events of unknown number"))?;
+        let count = d.array()?.ok_or_else(|| Error::message("the event list has no length"))?;
         let mut events = Vec::new();
         for _ in 0..count {
             let key: Key = d.decode()?;
@@ -139,7 +139,7 @@ pub(crate) fn decode(
                     .flatten()
                     .map(Some)
                     .ok_or_else(|| Error::message("the previous record is not in the chunk"))?,
-                _ => return Err(Error::message("unknown form of a previous record")),
+                _ => return Err(Error::message("unknown encoding of a previous record")),
             };
             latest.insert(key.clone(), record.clone());
             events.push(Event { key, record, previous, cause });

@@ -1,7 +1,7 @@
-//! ③ Commands: everything that can enter the log, and its binary form.
+//! Defines the commands that can enter the log, and their binary encoding.
 //!
-//! Fields are numbered (CBOR arrays with indices): a later version adds numbers and never re-uses one, so an old
-//! entry always decodes. The first byte of an encoded command is [`FORMAT`].
+//! Fields are numbered (CBOR arrays with indices). Later versions add numbers and never reuse one, so an old entry
+//! always decodes. The first byte of an encoded command is [`FORMAT`].
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::trace::Trace;
 /// Format version written before each encoded command.
 pub const FORMAT: u8 = 1;
 
-/// Who asks. See [`crate::access`] for the names there are.
+/// The identity of a caller: `user:NAME`, `token:NAME`, `cluster`, or the name of an anonymous client.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Principal(pub Arc<str>);
 
@@ -45,24 +45,25 @@ impl<'b, C> Decode<'b, C> for Principal {
 pub struct Command {
     #[n(0)]
     pub principal: Principal,
-    /// With a key, a retry answers the first reply and changes nothing.
+    /// If set, a retry returns the first reply and changes nothing.
     #[n(1)]
     pub idempotency: Option<Idempotency>,
-    /// All must hold at apply, or the command is refused and nothing changes (`If-Held`).
+    /// Conditions that must all be true at apply time (`If-Held`). Otherwise the command is rejected and changes
+    /// nothing.
     #[n(2)]
     pub guards: Vec<Condition>,
     #[n(3)]
     pub action: Action,
 }
 
-/// A client's name for one logical call.
+/// An idempotency key, which identifies one logical call across its retries.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Idempotency {
     /// 1..=255 bytes.
     #[n(0)]
     pub key: Box<str>,
-    /// Hash of what was asked (method, path, parameters, body), computed by the server; the same key with another
-    /// fingerprint is refused.
+    /// The server's hash of the request (method, path, parameters, body). Reusing the key with a different fingerprint
+    /// is rejected.
     #[n(1)]
     pub fingerprint: u64,
 }
@@ -76,54 +77,54 @@ pub enum Action {
     /// One operation.
     #[n(1)]
     One(#[n(0)] Operation),
-    /// If all conditions hold, `then`, else `otherwise`; all of the chosen list or nothing of it.
+    /// Runs `then` if all conditions are true, and `otherwise` if not. The chosen branch is atomic.
     #[n(2)]
     Transaction(#[n(0)] Transaction),
-    /// Leader duty: end these sessions, each only if its generation is still the one named.
+    /// Proposed by the leader: end these sessions, each only if it still has the given generation.
     #[n(3)]
     Expire(#[n(0)] Vec<Expiry>),
-    /// Leader duty: forget the history up to and including this revision (at most
-    /// [`crate::limits::COMPACT_SLICE`] changes an entry).
+    /// Proposed by the leader: compact the history up to and including this revision. One entry removes at most
+    /// [`crate::limits::COMPACT_BATCH`] changes.
     #[n(4)]
     Compact(#[n(0)] Revision),
-    /// Leader duty or operator: replace the replicated settings.
+    /// Proposed by the leader or an operator: replace the replicated settings.
     #[n(5)]
     Configure(#[n(0)] Settings),
-    /// Leader duty: log time has passed something that is waited for ([`crate::Store::due`]).
+    /// Proposed by the leader: run the timers that are due by this entry's log time. See [`crate::Store::due`].
     #[n(6)]
     Advance,
-    /// Leader duty: these sessions have missed two thirds of their time (each only if its generation is still the one
-    /// named), and these are renewed again.
+    /// Proposed by the leader: mark the first sessions as suspect, each only if it still has the given generation,
+    /// because they were not renewed for two thirds of their TTL. Clear the mark on the second, which were renewed.
     #[n(7)]
     Doubt(#[n(0)] Vec<Expiry>, #[n(1)] Vec<SessionId>),
-    /// Leader duty: from here on entries are applied by the rules of this level. A lower one than there is does
-    /// nothing; one that a node does not know stops it.
+    /// Proposed by the leader: apply later entries at this feature level. A level below the current one has no effect.
+    /// A node that does not support the level stops.
     #[n(8)]
     Raise(#[n(0)] Level),
-    /// One operation, as a step of a claim. From level 3 on.
+    /// One step of a claim, with its operation. Requires feature level 3.
     #[n(9)]
     Claim(#[n(0)] Box<Claiming>),
-    /// What a program of etcd asks. From level 5 on.
+    /// A request from an etcd client. Requires feature level 5.
     #[n(10)]
     Etcd(#[n(0)] etcd::Ask),
-    /// From level 6 on.
+    /// Changes to roles, users and tokens. Requires feature level 6.
     #[n(11)]
     Access(#[n(0)] Vec<access::Change>),
-    /// A node takes back what a caller has left, whatever that one may do by now. From level 6 on.
+    /// A node cleans up after a caller, regardless of the caller's current permissions. Requires feature level 6.
     #[n(12)]
     TakeBack(#[n(0)] Box<Action>),
-    /// Only while this still proves the principal. From level 6 on.
+    /// Run the action only if this credential still authenticates the principal. Requires feature level 6.
     #[n(13)]
     Proven(#[n(0)] access::Basis, #[n(1)] Box<Action>),
-    /// Leader duty: set [`crate::Store::incarnation`], unless the state has one already. From level 7 on.
+    /// Proposed by the leader: set [`crate::Store::incarnation`], unless it is set already. Requires feature level 7.
     #[n(14)]
     SetIncarnation(#[n(0)] Incarnation),
-    /// Leader duty: begin the epoch of a restored state. Does nothing if it has begun. From level 7 on.
+    /// Proposed by the leader: begin the epoch of a restored state, unless it has begun. Requires feature level 7.
     #[n(15)]
     BeginEpoch(#[n(0)] Epoch),
 }
 
-/// One session to expire or to doubt, as the leader last saw it.
+/// A session to expire or to mark as suspect, with the generation that the leader last saw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Expiry {
     #[n(0)]
@@ -132,25 +133,25 @@ pub struct Expiry {
     pub generation: u64,
 }
 
-/// Replicated settings. All nodes apply by these, never by their own flags.
+/// Replicated settings. Nodes apply entries according to these values, never according to their own flags.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Settings {
-    /// Live bytes (keys, values, fixed overhead a key) above which growth is refused.
+    /// The limit on live bytes (keys, values and a fixed overhead per key). Writes that would exceed it are rejected.
     #[n(0)]
     pub quota_bytes: u64,
     /// History older than this may be compacted.
     #[n(1)]
     pub history_age: Millis,
-    /// More changes than this may be compacted.
+    /// The number of changes above which the history may be compacted.
     #[n(2)]
     pub history_count: u64,
-    /// More bytes of history than this may be compacted.
+    /// The size in bytes above which the history may be compacted.
     #[n(3)]
     pub history_bytes: u64,
 }
 
 impl Default for Settings {
-    /// 2 GiB live; history of 10 minutes, 100 000 changes, 64 MiB.
+    /// A quota of 2 GiB, and a history of 10 minutes, 100,000 changes or 64 MiB.
     fn default() -> Self {
         Self {
             quota_bytes: 2 * 1024 * 1024 * 1024,
@@ -161,6 +162,7 @@ impl Default for Settings {
     }
 }
 
+/// An if-then-else over the store's own operations and those of recipes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Transaction {
     #[n(0)]
@@ -171,7 +173,7 @@ pub struct Transaction {
     pub otherwise: Vec<Operation>,
 }
 
-/// Something that is true of the store or not, judged at apply, before the entry's own changes.
+/// A predicate on the store. It is evaluated at apply time, before the entry's own changes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Condition {
     /// The key exists (or not).
@@ -182,16 +184,16 @@ pub enum Condition {
     ModRevision(#[n(0)] Key, #[n(1)] Comparison, #[n(2)] Revision),
     #[n(2)]
     CreateRevision(#[n(0)] Key, #[n(1)] Comparison, #[n(2)] Revision),
-    /// version compared with a number; an absent key has 0.
+    /// `version` compared with a number; an absent key has 0.
     #[n(3)]
     Version(#[n(0)] Key, #[n(1)] Comparison, #[n(2)] u64),
-    /// value compared bytewise; false for an absent key.
+    /// The value, compared bytewise. False for an absent key.
     #[n(4)]
     Value(#[n(0)] Key, #[n(1)] Comparison, #[n(2)] Value),
     /// The session is alive.
     #[n(5)]
     Alive(#[n(0)] SessionId),
-    /// A recipe's own condition, in the program's encoding (such as: this token still holds that lock).
+    /// A recipe's condition in the program's encoding, for example that a fencing token still holds a lock.
     #[n(6)]
     Program(#[n(0)] ByteVec),
 }
@@ -214,20 +216,20 @@ pub enum Comparison {
 pub enum Operation {
     #[n(0)]
     Put(#[n(0)] Put),
-    /// Put under `directory` + `/` + 20 digits of the entry's revision: in-order keys.
+    /// Put under `directory` + `/` + the entry's revision as 20 digits, which creates keys in order.
     #[n(1)]
     Append(#[n(0)] Append),
     #[n(2)]
     Delete(#[n(0)] Delete),
-    /// Delete keys of the KV family in [start, end), the first [`crate::limits::DELETE_SLICE`] of them.
+    /// Delete the first [`crate::limits::DELETE_BATCH`] plain keys in `start..end`.
     #[n(3)]
     DeleteRange(#[n(0)] DeleteRange),
-    /// Read inside a transaction; sees the operations before it.
+    /// Read a key inside a transaction. The read sees the operations before it.
     #[n(4)]
     Get(#[n(0)] Key),
     #[n(5)]
     OpenSession(#[n(0)] OpenSession),
-    /// A renewal that says something: progress, a note, new metadata. (A plain renewal is not logged.)
+    /// A renewal that carries progress, a note or new metadata. Plain renewals are not logged.
     #[n(6)]
     UpdateSession(#[n(0)] UpdateSession),
     #[n(7)]
@@ -235,31 +237,31 @@ pub enum Operation {
     /// A recipe's operation, in the program's encoding.
     #[n(8)]
     Program(#[n(0)] ByteVec),
-    /// A transaction of etcd's, as the step of a claim. From level 5 on.
+    /// An etcd transaction, used as the operation of a claim step. Requires feature level 5.
     #[n(9)]
     Etcd(#[n(0)] Box<etcd::Transaction>),
 }
 
-/// Which session a written key or a claim shall belong to.
+/// The session to attach a written key or a claim to.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Attach {
-    /// None: the key stays until deleted. Drops a former session of the key.
+    /// No session, so the key stays until it is deleted. This detaches the key from its current session.
     #[n(0)]
     None,
-    /// The one it belongs to now, if any.
+    /// The key's current session, if it has one.
     #[n(1)]
     Keep,
-    /// This one; refused if it is not alive.
+    /// This session. The command is rejected if the session is not alive.
     #[n(2)]
     Session(#[n(0)] SessionId),
-    /// A private one, opened in the same entry: `ttl=30s` alone is a complete ephemeral claim.
+    /// A private session that the same entry opens, so that `ttl=30s` alone makes an ephemeral claim.
     #[n(3)]
     Private(#[n(0)] OpenSession),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Put {
-    /// In the KV family.
+    /// A key of [`crate::ResourceType::KV`].
     #[n(0)]
     pub key: Key,
     #[n(1)]
@@ -270,7 +272,7 @@ pub struct Put {
     pub attach: Attach,
     #[n(4)]
     pub precondition: Precondition,
-    /// Answer the replaced record.
+    /// Whether to return the replaced record.
     #[n(5)]
     pub return_previous: bool,
 }
@@ -294,7 +296,7 @@ pub enum Precondition {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Append {
-    /// In the KV family, without the closing slash.
+    /// A key of [`crate::ResourceType::KV`], without the trailing slash.
     #[n(0)]
     pub directory: Key,
     #[n(1)]
@@ -317,40 +319,40 @@ pub struct Delete {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct DeleteRange {
-    /// First key, inclusive; in the KV family.
+    /// The first key, inclusive. It must be of [`crate::ResourceType::KV`].
     #[n(0)]
     pub start: Key,
-    /// End, exclusive; `None` is the end of the family.
+    /// The end, exclusive. `None` is the end of the resource type.
     #[n(1)]
     pub end: Option<Key>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct OpenSession {
-    /// Chosen at random by the proposer; refused if it exists.
+    /// Chosen at random by the proposer. The command is rejected if the session exists.
     #[n(0)]
     pub id: SessionId,
     /// 1 s ..= 24 h.
     #[n(1)]
     pub ttl: Millis,
-    /// For people; at most 512 bytes, may be empty.
+    /// A human-readable name of at most 512 bytes. May be empty.
     #[n(2)]
     pub name: Box<str>,
-    /// Free metadata of the client, JSON text, at most 4 KiB, may be empty.
+    /// The client's free-form metadata: JSON text of at most 4 KiB. May be empty.
     #[n(3)]
     pub meta: Box<str>,
     #[n(4)]
     pub on_expire: OnExpire,
-    /// For so long (at most 60 s) nobody is granted what it held when it expired; for recipes.
+    /// How long after the session expires recipes wait before they grant what it held. At most 60 s.
     #[n(5)]
     pub lock_delay: Option<Millis>,
-    /// It has stalled if its progress does not move for so long; 1 s ..= 24 h.
+    /// The session is marked as stalled if its progress does not change for this long. From 1 s to 24 h.
     #[n(6)]
     pub stall_after: Option<Millis>,
 }
 
 impl OpenSession {
-    /// A session with nothing but an id and a time to live.
+    /// A session with only an ID and a TTL.
     #[must_use]
     pub fn new(id: SessionId, ttl: Millis) -> Self {
         let on_expire = OnExpire::default();
@@ -358,15 +360,15 @@ impl OpenSession {
     }
 }
 
-/// What the end of a session does to the raw keys attached to it. Claims of recipes are always released.
+/// What happens to a session's plain keys when it ends. Claims on recipes are always released.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum OnExpire {
-    /// The keys go with it.
+    /// The keys are deleted.
     #[default]
     #[n(0)]
     Delete,
-    /// The keys stay, without a session.
+    /// The keys are kept, without a session.
     #[n(1)]
     Release,
 }
@@ -386,7 +388,7 @@ pub struct UpdateSession {
 }
 
 impl Command {
-    /// The bytes that go into the log.
+    /// Encodes the command for the log.
     #[must_use]
     #[allow(clippy::missing_panics_doc, reason = "writing to memory cannot fail")]
     pub fn encode(&self) -> Vec<u8> {
@@ -404,7 +406,7 @@ impl Command {
         Self::decode_traced(bytes).map(|(command, _)| command)
     }
 
-    /// The same with the trace behind it. Whatever else is there is passed over.
+    /// Decodes a command and the trace context that follows it. Any other trailing bytes are ignored.
     pub(crate) fn decode_traced(bytes: &[u8]) -> Result<(Self, Option<Trace>), minicbor::decode::Error> {
         let Some((&FORMAT, rest)) = bytes.split_first() else {
             return Err(minicbor::decode::Error::message("unknown command format"));

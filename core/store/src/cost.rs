@@ -1,4 +1,4 @@
-//! The cost of a transaction, computed without running it.
+//! Computes the cost of a transaction without running it.
 //!
 //! From level 7 the state machine rejects a transaction that is over a limit. Below that level it has to apply every
 //! entry, so the node that receives the request runs these checks against its own state before it proposes.
@@ -18,7 +18,7 @@ impl Store {
     /// Checks that neither branch would return more than [`TRANSACTION_RESPONSE_BYTES`] in the current state.
     ///
     /// # Errors
-    /// [`Refusal::LongAnswer`].
+    /// [`Rejection::ResponseTooLarge`].
     pub fn check_response(&self, transaction: &Transaction) -> Result<(), Refusal> {
         for branch in [&transaction.then, &transaction.otherwise] {
             let mut room = Room::new(TRANSACTION_RESPONSE_BYTES);
@@ -88,8 +88,8 @@ impl Scans<'_> {
         Ok(())
     }
 
-    /// Counts the events since `at`. A read of the past steps over those in its range, also of keys that it does not return.
-    /// One pass over the history is free.
+    /// Counts the events since `at`. A read of the past steps over those in its range, also of keys that it does not
+    /// return. One pass over the history is free.
     fn history(&mut self, at: Revision) -> Result<(), Refusal> {
         if std::mem::replace(&mut self.has_read_history, true) {
             self.scanned +=

@@ -1,49 +1,50 @@
-//! Epochs: the lives of one state, from restore to restore (ADR 0024).
+//! Defines epochs, the periods between two restores of a state (ADR 0024).
 //!
-//! An epoch is the second in which it began, and its numbers begin at a million times that. So revisions, tokens and
-//! what is made of them are greater than all that any cluster has given out before, also one that lived on after the
-//! snapshot or was restored from the same one. And each number says by itself whether it is of before.
+//! An epoch is identified by the second in which it began, and its revisions start at a million times that. So its
+//! revisions, fencing tokens and values derived from them exceed all that any cluster issued earlier. That includes a
+//! cluster that kept running after the snapshot, or was restored from the same snapshot. A number's value alone shows
+//! whether it belongs to an earlier epoch.
 
 use minicbor::{Decode, Encode};
 
 use crate::ids::{Revision, SessionId};
 
-/// Numbers for each second: more than a cluster uses.
+/// Revisions reserved per second, which is more than a cluster can use.
 const A_SECOND: u64 = 1_000_000;
-/// The part of a session's id that is drawn. The rest names its epoch.
+/// The number of random bits in a session ID. The remaining bits identify the epoch.
 const DRAWN_BITS: u32 = 48;
 const MARKS: u64 = (1 << (63 - DRAWN_BITS)) - 1;
 
-/// Seconds since 1970 at the last restore.
+/// The time of the last restore, in seconds since 1970.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Epoch(#[n(0)] pub u64);
 
 impl Epoch {
-    /// Of a state that was never restored.
+    /// The epoch of a state that was never restored.
     pub const FIRST: Self = Self(0);
-    /// In the year 2255: the last whose numbers every reader of JSON has exactly.
+    /// The last epoch whose revisions every JSON parser represents exactly (below 2^53). It is in the year 2255.
     pub const LAST: Self = Self((1 << 53) / A_SECOND - 1);
 
-    /// The first epoch that begins above a number.
+    /// Returns the first epoch that starts above `number`.
     #[must_use]
     pub fn above(number: Revision) -> Self {
         Self(number.0 / A_SECOND + 1)
     }
 
-    /// Where its numbers begin.
+    /// Returns the revision at which the epoch starts.
     #[must_use]
     pub fn start(self) -> Revision {
         Revision(self.0 * A_SECOND)
     }
 
-    /// Whether a revision or token was given out before it began. 0 is nobody's.
+    /// Returns whether a revision or fencing token was issued before this epoch. 0 is never issued.
     #[must_use]
     pub fn follows(self, number: Revision) -> bool {
         Revision(0) < number && number < self.start()
     }
 
-    /// An id for one of its sessions, out of random bits.
+    /// Builds a session ID for this epoch from random bits.
     #[must_use]
     pub fn session(self, random: u64) -> SessionId {
         match self {
@@ -52,7 +53,8 @@ impl Epoch {
         }
     }
 
-    /// Whether an id can be one of [`Self::session`]. One in 32 767 of other epochs passes for that.
+    /// Returns whether [`Self::session_id`] could have produced this ID. One other epoch in 32,767 passes this test
+    /// too.
     pub(crate) fn may_have(self, session: SessionId) -> bool {
         self == Self::FIRST || session.0 >> DRAWN_BITS == self.mark()
     }

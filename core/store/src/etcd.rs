@@ -1,7 +1,7 @@
-//! What etcd's programs ask of the keys, by etcd's rules: transactions that nest and work on ranges, leases, compaction.
+//! Applies etcd's commands with etcd's semantics: nested transactions over ranges, leases and compaction.
 //!
-//! The keys and their revisions are those of everybody else. What differs from the store's own operations: a key, a value
-//! and a range may be of any size, and a lease is a session that takes no revision (ADR 0029). From level 5 on.
+//! Requires feature level 5. etcd clients share keys and revisions with the native API. Unlike in the store's own
+//! operations, keys, values and ranges can have any size, and a lease is a session that uses no revision (ADR 0029).
 
 mod lease;
 mod query;
@@ -24,21 +24,23 @@ pub use lease::is_lease;
 pub use query::{Found, Gathering, Query, Sort};
 pub use transact::Room;
 
-/// The revision of a store in which etcd has written nothing.
+/// The revision that etcd reports for an empty store.
 pub const FIRST: Revision = Revision(1);
-/// Longest life of a lease.
+/// The maximum TTL of a lease.
 pub const LONGEST_TTL: Millis = Millis(9_000_000_000_000);
-/// Bytes of the keys and values in the answer of a transaction that writes: it travels between nodes in one frame.
+/// The limit on the keys and values in the response to a transaction that writes, in bytes. The response must fit into
+/// one frame between nodes.
 pub const ANSWER_BYTES: usize = 24 * 1024 * 1024;
 
-/// As far as a leap goes at a time: to all that a restored cluster can have reached, and not into the epoch of a later restore.
+/// Returns the highest target of a revision bump at time `now`. It covers every revision that a restored cluster can
+/// have reached, but does not reach into the epoch of a later restore.
 #[must_use]
 pub fn farthest(now: Timestamp) -> Revision {
-    // A restore takes the next second. That of 2001 is the least, whatever a clock says.
+    // A restore uses the next second as its epoch. The lower bound is a second in 2001, in case the clock is wrong.
     Epoch((now.0 / 1000 + 2).clamp(1_000_000_000, Epoch::LAST.0)).start()
 }
 
-/// What one entry does.
+/// The etcd operation of one log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Ask {
     #[n(0)]
@@ -47,15 +49,16 @@ pub enum Ask {
     Grant(#[n(0)] SessionId, #[n(1)] Millis),
     #[n(2)]
     Revoke(#[n(0)] SessionId),
-    /// Nothing before this revision is read or watched any more.
+    /// Reject reads and watches before this revision from now on.
     #[n(3)]
     Compact(#[n(0)] Revision),
-    /// The revision is at least this. More than one step is the end of the history.
+    /// Raise the revision to at least this value. Raising it by more than one discards the history.
     #[n(4)]
     Leap(#[n(0)] Revision),
 }
 
-/// If all comparisons hold, `then`, else `otherwise`. Those of nested ones, too, are judged before anything is written.
+/// Runs `then` if all comparisons are true, and `otherwise` if not. All comparisons, including those of nested
+/// transactions, are evaluated before anything is written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Transaction {
     #[n(0)]
@@ -66,17 +69,18 @@ pub struct Transaction {
     pub otherwise: Vec<Step>,
 }
 
-/// Keys of the KV family.
+/// One key or a range of keys of [`ResourceType::KV`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Keys {
     #[n(0)]
     One(#[n(0)] Key),
-    /// From one on, before another; `None` is the end of the family.
+    /// From the first key (inclusive) to the second (exclusive). `None` is the end of the resource type.
     #[n(1)]
     Range(#[n(0)] Key, #[n(1)] Option<Key>),
 }
 
-/// Holds if it does of each of the keys. Of none, numbers are 0, and no value compares.
+/// A comparison that must be true for every key in the range. If the range is empty, numeric fields count as 0 and a
+/// comparison of values is false.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Compare {
     #[n(0)]
@@ -87,6 +91,7 @@ pub struct Compare {
     pub than: Target,
 }
 
+/// The field to compare, and the value to compare it with.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Target {
     #[n(0)]
@@ -101,13 +106,14 @@ pub enum Target {
     Lease(#[n(0)] i64),
 }
 
+/// One operation in a branch of an etcd transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Step {
     #[n(0)]
     Range(#[n(0)] Query),
     #[n(1)]
     Put(#[n(0)] Put),
-    /// And whether to answer what they were.
+    /// The keys to delete, and whether to return their previous records.
     #[n(2)]
     Delete(#[n(0)] Keys, #[n(1)] bool),
     #[n(3)]
@@ -118,36 +124,37 @@ pub enum Step {
 pub struct Put {
     #[n(0)]
     pub key: Key,
-    /// `None`: the one that it has. Then the key must be there.
+    /// `None` keeps the current value. The key must then exist.
     #[n(1)]
     pub value: Option<Value>,
     #[n(2)]
     pub lease: Option<SessionId>,
-    /// The one that it has instead. Then the key must be there.
+    /// Keep the current lease and ignore `lease`. The key must then exist.
     #[n(3)]
     pub keeps_lease: bool,
     #[n(4)]
     pub answers_previous: bool,
 }
 
-/// What a transaction has come to.
+/// The result of an etcd transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Transacted {
     #[n(0)]
     pub succeeded: bool,
-    /// For each step the revision behind it, and what it found.
+    /// For each operation, the revision after it and its result.
     #[n(1)]
     pub steps: Vec<(Revision, Stepped)>,
 }
 
+/// The result of one operation of an etcd transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Stepped {
     #[n(0)]
     Range(#[n(0)] Found),
-    /// What it was, if that was asked for.
+    /// The previous record, if it was requested.
     #[n(1)]
     Put(#[n(0)] Option<(Key, Record)>),
-    /// How many; and what they were, if that was asked for.
+    /// The number of deleted keys, and their previous records if they were requested.
     #[n(2)]
     Delete(#[n(0)] u64, #[n(1)] Vec<(Key, Record)>),
     #[n(3)]
@@ -161,7 +168,7 @@ impl Keys {
         first
     }
 
-    /// What to watch for them.
+    /// Returns the selection that watches these keys.
     #[must_use]
     pub fn selection(&self) -> Selection {
         match self {
@@ -173,7 +180,7 @@ impl Keys {
         }
     }
 
-    /// Those that are there, in order.
+    /// Returns the keys of the range that exist in `view`, in order.
     pub fn of<'a, 'k: 'a>(
         &'k self,
         view: View<'a>,
@@ -186,19 +193,19 @@ impl Keys {
 }
 
 impl Transaction {
-    /// One that does a single step.
+    /// A transaction with a single operation and no comparisons.
     #[must_use]
     pub fn of(step: Step) -> Self {
         Self { then: vec![step], ..Self::default() }
     }
 
-    /// As [`Ask::drains`].
+    /// See [`EtcdCommand::drains`].
     #[must_use]
     pub fn drains(&self) -> bool {
         !self.has(&|step| matches!(step, Step::Put(_)))
     }
 
-    /// Whether a step of either branch, however deep, is so.
+    /// Returns whether the predicate is true for any operation in either branch, at any nesting depth.
     pub fn has(&self, is: &impl Fn(&Step) -> bool) -> bool {
         self.then.iter().chain(&self.otherwise).any(|step| match step {
             Step::Nested(nested) => nested.has(is),
@@ -208,7 +215,7 @@ impl Transaction {
 }
 
 impl Ask {
-    /// Whether it only gives something back: see [`crate::Program::drains`].
+    /// Returns whether the command only frees resources. See [`crate::Program::drains`].
     #[must_use]
     pub fn drains(&self) -> bool {
         match self {
@@ -256,13 +263,14 @@ impl Entry<'_> {
 }
 
 impl Store {
-    /// What a client of etcd has compacted to; 0 if none has. The history before it only waits to be forgotten.
+    /// Returns the revision that an etcd client has compacted to, or 0. Older history may still be stored until the
+    /// store's own compaction removes it.
     #[must_use]
     pub fn floor(&self) -> Revision {
         self.state.floor
     }
 
-    /// The state as it is, or as it was for etcd.
+    /// Returns the current state, or the state at revision `at` subject to etcd's compaction.
     ///
     /// # Errors
     /// [`Refusal::Compacted`], [`Refusal::FutureRevision`].
@@ -270,14 +278,15 @@ impl Store {
         query::view_at(&self.state, at)
     }
 
-    /// Why a lease has ended, if this process has seen that not long ago.
+    /// Returns why a lease ended, if this process saw it end recently.
     #[must_use]
     pub fn end_of_lease(&self, id: SessionId) -> Option<Cause> {
         self.state.leases.end_of(id)
     }
 
-    /// Leases that began (true) or ended after so many had, which no history tells; `None` if they are too many to be
-    /// known. The number is of this process alone.
+    /// Returns the total number of lease events, and the events after the first `seen`: `true` if the lease was
+    /// written, `false` if it ended. The events are `None` if some are no longer buffered. They are not in the history,
+    /// and the count is local to this process.
     #[must_use]
     pub fn leases_after(&self, seen: u64) -> (u64, Option<impl Iterator<Item = (SessionId, bool)>>) {
         self.state.leases.after(seen)

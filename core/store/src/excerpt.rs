@@ -1,4 +1,4 @@
-//! What one object has, taken out of the state to be looked at for as long as that takes: nobody is held up meanwhile.
+//! Copies one object's keys out of the state in batches, so that a slow read of them does not block other work.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::record::Record;
 use crate::store::{HistoryError, State, Store};
 use crate::txn::View;
 
-/// The keys with one prefix, as of one revision. Sessions are not among them.
+/// A copy of the keys under one prefix at one revision. It does not include sessions.
 pub struct Excerpt {
     prefix: Key,
     revision: Revision,
@@ -16,16 +16,16 @@ pub struct Excerpt {
 }
 
 impl Excerpt {
-    /// Nothing yet, of the revision that `view` shows.
+    /// Starts an empty excerpt at the revision of `view`.
     #[must_use]
     pub fn new(view: View<'_>, prefix: Key) -> Self {
         Self { prefix, revision: view.revision(), rows: Vec::new() }
     }
 
-    /// Take at most so many keys more; true if these were the last.
+    /// Copies up to `max` more keys. Returns `true` when the excerpt is complete.
     ///
     /// # Errors
-    /// The revision is compacted by now.
+    /// If the revision has been compacted in the meantime.
     pub fn take(&mut self, store: &Store, most: usize) -> Result<bool, HistoryError> {
         let view = store.view_at(self.revision)?;
         let start = self.rows.last().map_or_else(|| self.prefix.clone(), |(last, _)| last.within(&[&[0]]));
@@ -36,7 +36,7 @@ impl Excerpt {
         Ok(self.rows.len() < before + most)
     }
 
-    /// Look at what was taken, as if it were in the state.
+    /// Calls `read` with a view that contains only the copied keys.
     pub fn look<T>(self, look: impl FnOnce(View<'_>) -> T) -> T {
         let keys = Keys::unaccounted(self.rows);
         look(View::of(&State { revision: self.revision, keys, ..State::default() }))

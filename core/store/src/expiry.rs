@@ -1,4 +1,6 @@
-//! The end of sessions: everything of all that end in an entry goes first, and only then is anything granted.
+//! Ends sessions that expire or are closed.
+//!
+//! The keys of all sessions that end in one entry are removed before anything is granted to a waiter.
 
 use std::sync::Arc;
 
@@ -14,8 +16,8 @@ use crate::session::{self, Session};
 use crate::txn::Draft;
 
 impl Entry<'_> {
-    /// End the sessions that still are of the generation the leader saw; answers how many. One slice of them: the
-    /// others live on and will be named again.
+    /// Ends the sessions that still have the generation that the leader saw, and returns their number. One entry ends
+    /// at most one batch. The remaining sessions stay alive until the leader proposes them again.
     pub(crate) fn expire(&mut self, expiries: &[Expiry]) -> u64 {
         let mut dying: Vec<Arc<Session>> = Vec::new();
         let most = if self.txn.level() < Level::TWO { FORMER_SLICE } else { EXPIRE_KEYS };
@@ -39,7 +41,7 @@ impl Entry<'_> {
         dying.len() as u64
     }
 
-    /// Close these sessions together; one outcome each, in their order.
+    /// Closes the sessions together, and returns one outcome for each, in the same order.
     pub(crate) fn close(&mut self, ids: &[SessionId]) -> Result<Vec<Outcome>, Refusal> {
         let mut dying = Vec::with_capacity(ids.len());
         let mut outcomes = Vec::with_capacity(ids.len());
@@ -48,7 +50,7 @@ impl Entry<'_> {
             dying.push(view.session(*id).ok_or(Refusal::SessionExpired(*id))?.into_owned());
             let mut held: Vec<Key> = view.attached(*id).cloned().collect();
             held.sort_by_key(|key| view.get(key).map(|record| record.mod_revision));
-            // A lease may have any number.
+            // A lease can have any number of keys, so report only the most recent ones.
             held.drain(..held.len().saturating_sub(HOLDS));
             outcomes.push(Outcome::Closed(held));
         }

@@ -1,11 +1,11 @@
-//! Bugs that can be switched on, to show that the simulation finds them (docs/internals/simulation.md).
+//! Defines bugs that can be injected to prove that the simulator detects them (docs/internals/simulation.md).
 //!
-//! Only the feature `flaws` has the switch, and only the simulation calls it. Without the feature [`Flaw::is_on`] is
-//! constant, and what it guards is not in the program.
+//! The switch exists only with the `flaws` feature, and only the simulator uses it. Without the feature,
+//! [`InjectedBug::is_on`] is always false and the code behind it is compiled out.
 
 macro_rules! flaws {
     ($($(#[$doc:meta])+ $name:ident,)+) => {
-        /// One such bug.
+        /// A bug that the simulator can inject. Its command line shows the names of the variants.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Flaw {
             $($(#[$doc])+ $name,)+
@@ -18,38 +18,38 @@ macro_rules! flaws {
 }
 
 flaws! {
-    // The log, the disk and the members.
+    // Log, disk and membership.
     /// An entry is acknowledged before it is synced.
     AckBeforeSync,
-    /// A vote is answered before it is synced.
+    /// A vote is sent before it is synced.
     VoteBeforeSync,
-    /// The log goes on after a sync has failed.
+    /// The log keeps accepting writes after a failed sync.
     FailedSyncForgotten,
     /// A checkpoint counts as written before it is synced.
     CheckpointNotSynced,
-    /// The log is purged as far as it is applied, past the checkpoint.
+    /// The log is purged up to the applied index, past the checkpoint.
     PurgePastCheckpoint,
-    /// A new leader does not finish a change of members that it finds between its two steps.
+    /// A new leader does not finish a membership change that is between its two steps.
     ChangeLeftHalfWay,
-    /// A member that has less than it acknowledged is let in, and votes.
+    /// A member that has lost entries it acknowledged is admitted and votes.
     EmptiedMemberVotes,
-    /// The newest rules are applied, whatever the level of the log.
+    /// The newest rules are applied regardless of the feature level.
     RuleOfAnotherLevel,
-    /// The level is raised without a member that cannot be asked.
+    /// The feature level is raised although a member is unreachable.
     LevelRaisedEarly,
 
     // Keys, watches and sessions.
-    /// A read is let through by a round that began before it came.
+    /// A read is confirmed by a leadership check that started before the read arrived.
     ReadByOldRound,
     /// A new leader serves reads at the commit index of an earlier term.
     ReadAtOldTermCommit,
-    /// A snapshot leaves out what is remembered of requests, such as their idempotency keys.
+    /// A snapshot omits the state kept about requests, such as their idempotency keys.
     SnapshotWithoutReplies,
-    /// A watch goes on behind compacted history, and tells no gap.
+    /// A watch resumes after compacted history without reporting a gap.
     SilentGap,
-    /// The progress of etcd's watches is told before the events that it covers.
+    /// An etcd watch reports progress before the events that the progress covers.
     ProgressBeforeEvents,
-    /// A checkpoint leaves out leases, which are in no change.
+    /// A checkpoint omits leases, which are not part of any change.
     LeaseNotSaved,
     /// An expiry ends a session that the log has renewed since.
     ExpiryWithoutGeneration,
@@ -57,44 +57,44 @@ flaws! {
     RenewalWithoutRound,
 
     // Locks, elections and barriers.
-    /// A grant does not wake who waits for it.
+    /// A grant does not wake its waiter.
     GrantWithoutWaking,
-    /// A release or a hang-up gives back what other requests of the session still want.
+    /// A release or disconnect frees a resource that other requests of the session still want.
     ReleaseForOthers,
-    /// What a caller asked for stays when it hangs up.
+    /// A claim stays after its caller has disconnected.
     GhostInLine,
     /// The grants of one entry have the same token.
     TokenGivenTwice,
-    /// `If-Held` takes any token while somebody holds the lock.
+    /// `If-Held` accepts any fencing token as long as the lock is held.
     GuardTakesOldToken,
-    /// A reader joins those who hold a lock, though a writer waits.
+    /// A reader joins the holders of a lock although a writer is waiting.
     ReaderJumpsLine,
-    /// A semaphore grants as long as any permit is free, however many are asked for.
+    /// A semaphore grants a request if any permit is free, regardless of how many it needs.
     PermitsBeyondLimit,
-    /// A double barrier goes on counting who has left its line.
+    /// A double barrier still counts a party that has withdrawn.
     BarrierCountsWithdrawn,
 
     // Queues and topics.
     /// The receipt of an earlier delivery settles the current one.
     OldReceiptSettles,
-    /// What was assigned to a receiver that gives up is never delivered.
+    /// A message that was assigned to a receiver that gives up is never delivered.
     LeaverLosesMessage,
-    /// What is handed to a caller that has gone is not given back.
+    /// A message that was assigned to a disconnected caller is not requeued.
     GoneCallerKeepsMessage,
-    /// A message is given back for a caller that has gone, although its retry got it.
+    /// A message is requeued for a disconnected caller, although the caller's retry received it.
     GivenBackDespiteRetry,
-    /// A message that comes back lets the next of its group go first.
+    /// A requeued message is overtaken by the next message of its group.
     GroupOvertakes,
     /// An item that has withdrawn still counts for the size of its generation.
     WithdrawnItemCounts,
-    /// Only the first loss of a topic is news to those who follow it.
+    /// Only the first loss of messages in a topic is reported to its readers.
     TrimWithoutGap,
     /// Log time follows the leader's wall clock alone.
     LeaderClockAlone,
 }
 
 impl Flaw {
-    /// Whether this thread has this bug.
+    /// Returns whether this bug is injected on the current thread.
     #[inline]
     #[must_use]
     pub fn is_on(self) -> bool {
@@ -117,7 +117,7 @@ mod switch {
         static ON: Cell<Option<Flaw>> = const { Cell::new(None) };
     }
 
-    /// From now on this thread has that bug, or none.
+    /// Injects `bug` on the current thread from now on, or no bug for `None`.
     pub fn switch_on(flaw: Option<Flaw>) {
         ON.set(flaw);
     }

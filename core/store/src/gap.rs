@@ -1,8 +1,8 @@
 //! Proves that a range of plain keys did not change during compacted revisions, so that a watch can resume across them.
 //!
-//! etcd's Go client resumes a watch after the last event that it received, which on a quiet range is far in the past. If it
-//! has received none, it resumes *at* the revision at which the watch was created. That revision may have changed the range,
-//! so the check allows for this and rebuilds its events.
+//! etcd's Go client resumes a watch after the last event that it received, which on a quiet range is far in the past.
+//! If it has received none, it resumes *at* the revision at which the watch was created. That revision may have changed
+//! the range, so the check allows for this and rebuilds its events.
 //!
 //! A range can be large, so the check runs in steps, and the store may change between them.
 
@@ -22,7 +22,8 @@ pub struct GapCheck {
     start: Key,
     end: Key,
     from: Revision,
-    /// The retained history has no event for the range up to here. The further that is, the longer the result stays useful.
+    /// The retained history has no event for the range up to here. The further that is, the longer the result stays
+    /// useful.
     quiet_until: Revision,
     /// Where the scan of the keys continues. `None` while the history is still being read.
     next_key: Option<Key>,

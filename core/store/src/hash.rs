@@ -1,18 +1,18 @@
-//! The state hash: what every node must agree on at a revision.
+//! Computes the state hash, which must be equal on all nodes at the same revision, and the checksums of rows.
 //!
-//! The hash of a state is built from the wrapping sum of its rows' hashes, so that one changed key costs two row
-//! hashes and never a scan. Only what a revision determines goes in: log time, compaction, settings, leases,
-//! remembered replies and the askers of claims may move without a new revision and stay out.
+//! The hash is built from the wrapping sum of the row hashes, so changing one key costs two row hashes and no scan. It
+//! covers only what the revision determines. Log time, compaction, settings, leases, stored replies and the requesters
+//! of claims can change without a new revision, and are excluded.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::ids::{Key, Revision};
 use crate::record::{ContentType, Record};
 
-/// Values above this go in as their own digest, so that the row need not be copied.
+/// Values longer than this many bytes are hashed separately, so that they need not be copied.
 const INLINE_BYTES: usize = 1024;
 
-/// Hash of one row. `scratch` is only there to be reused.
+/// Hashes one row. `scratch` is a reusable buffer.
 pub(crate) fn row(key: &Key, record: &Record, scratch: &mut Vec<u8>) -> u128 {
     if crate::etcd::is_lease(record) {
         return 0;
@@ -23,7 +23,7 @@ pub(crate) fn row(key: &Key, record: &Record, scratch: &mut Vec<u8>) -> u128 {
         ContentType::Json => (2, ""),
         ContentType::Other(name) => (3, &***name),
     };
-    // Numbers first, and all at once: what follows them is of the lengths that they say.
+    // Write all numbers first, in one copy. They include the lengths of the fields that follow.
     let numbers = [
         record.create_revision.0,
         record.mod_revision.0,
@@ -46,7 +46,7 @@ pub(crate) fn row(key: &Key, record: &Record, scratch: &mut Vec<u8>) -> u128 {
     xxh3_128(scratch)
 }
 
-/// Hash of a state: the sum of its rows with the counters that a revision determines.
+/// Hashes a state from the sum of its row hashes, its revision and its epoch.
 pub(crate) fn state(rows: u128, revision: Revision, epoch: u64) -> u128 {
     let mut bytes = [0; 32];
     bytes[..16].copy_from_slice(&rows.to_le_bytes());
@@ -61,7 +61,7 @@ pub(crate) fn seal(bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(&sum.to_le_bytes());
 }
 
-/// The bytes before the checksum, if it is right.
+/// Verifies the trailing checksum and returns the bytes before it, or `None` on a mismatch.
 pub(crate) fn unseal(sealed: &[u8]) -> Option<&[u8]> {
     let (bytes, sum) = sealed.split_last_chunk::<8>()?;
     (xxh3_64(bytes) == u64::from_le_bytes(*sum)).then_some(bytes)

@@ -1,4 +1,4 @@
-//! The head row of a checkpoint: the counters, the settings and the state hash.
+//! Encodes the head row of a checkpoint, which holds the counters, the settings and the state hash.
 
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
@@ -11,7 +11,8 @@ use crate::level::Level;
 use crate::lineage::Lineage;
 use crate::store::State;
 
-/// The head row: a byte that is the level of the log, then this. Who does not know the level reads no further.
+/// The contents of the head row, after a first byte with the feature level. A version that does not support that level
+/// reads no further.
 #[derive(Encode, Decode)]
 pub(crate) struct Head {
     #[n(0)]
@@ -26,22 +27,22 @@ pub(crate) struct Head {
     pub compacted: Revision,
     #[n(5)]
     pub hash: ByteArray<16>,
-    /// Number of the next reply that is remembered below level 2.
+    /// The sequence number of the next reply stored below feature level 2.
     #[n(6)]
     pub next_reply: u64,
-    /// The greatest fencing token ever given, since there is one a grant.
+    /// The greatest fencing token issued since each grant has its own (feature level 2).
     #[n(7)]
     pub token: Option<Revision>,
-    /// Time as it passes for remembered replies, since that is not log time.
+    /// The clock by which stored replies age. From feature level 2 it is separate from log time.
     #[n(8)]
     pub replies_age: Option<Timestamp>,
-    /// The newest time that a forgotten idempotency key carried.
+    /// The newest timestamp embedded in an evicted idempotency key.
     #[n(9)]
     pub replies_forgotten: Option<Timestamp>,
-    /// Of each restore, the revision that it was made from and the epoch that it began.
+    /// For each restore, the revision that it restored and the epoch that it began.
     #[n(10)]
     pub lost: Option<Vec<(Revision, Epoch)>>,
-    /// See [`crate::Store::floor`].
+    /// See [`crate::Store::etcd_compact_revision`].
     #[n(11)]
     pub floor: Option<Revision>,
     /// The incarnation, and the revision at which it was set.

@@ -1,14 +1,20 @@
-//! The bounded past: every change since the compact revision, and where each key was touched.
+//! Stores every change since the compact revision, with an index of the revisions that touched each key.
 //!
-//! Revisions are dense: each mutating entry takes the next one, so the change of revision r is at position
-//! r − compacted − 1. A value of the past is not stored anywhere of its own: the value of a key at revision R is the
-//! `previous` of its first event after R, or its current value if there is none. Say key `a` was put at 3 and at 7
-//! and deleted at 9, and history begins after 2: its touches are 3, 7, 9; at 2 it is the `previous` of 3 (absent); at
-//! 3..=6 the `previous` of 7; at 7 and 8 the `previous` of 9; from 9 on it is the current value (absent).
+//! Revisions are dense: each mutating entry uses the next one, so the change of revision r is at position
+//! r − compacted − 1. Past values are not stored separately. The value of a key at revision R is the `previous` record
+//! of its first event after R, or its current value if there is no such event.
 //!
-//! Every entry writes history and few readers look at it. So an entry only appends, compaction drops whole blocks, and
-//! the touches of a block are put in the order of their keys by the first who reads it. The newest changes, which make no
-//! block yet, are looked at one by one.
+//! For example, the history starts after revision 2, and key `a` was put at 3 and 7 and deleted at 9:
+//!
+//! | Read at revision | Value of `a` |
+//! |---|---|
+//! | 2 | `previous` of the event at 3 (absent) |
+//! | 3 to 6 | `previous` of the event at 7 |
+//! | 7 and 8 | `previous` of the event at 9 |
+//! | 9 and later | the current value (absent) |
+//!
+//! Every write adds to the history, but few reads use it. So a write only appends, compaction drops whole blocks, and
+//! a block's index is sorted by key on its first read. The newest changes, which do not fill a block yet, are scanned.
 
 use std::collections::{BTreeMap, VecDeque, btree_map, vec_deque};
 use std::iter::Peekable;
@@ -21,49 +27,50 @@ use crate::mvcc::Bounds;
 use crate::record::{Change, Event, Record};
 use crate::store::HistorySize;
 
-/// Bytes accounted for an event beside its key and value.
+/// Bytes counted per event in addition to its key and value.
 const EVENT_OVERHEAD: usize = 128;
-/// A block is closed when it has so many events; few where tests run, so that all of them read across blocks.
+/// The number of events that completes a block. It is small in debug builds, so that all tests read across blocks.
 const BLOCK: usize = if cfg!(debug_assertions) { 16 } else { 1_024 };
 
 #[derive(Default)]
 pub(crate) struct History {
-    /// Newest forgotten revision.
+    /// The newest compacted revision.
     compacted: Revision,
     changes: VecDeque<Arc<Change>>,
     bytes: usize,
     blocks: VecDeque<Block>,
-    /// Events behind the last block.
+    /// The number of events after the last block.
     loose: usize,
-    /// Where keys left a session, oldest first.
+    /// For each session, the events that detached a key from it, oldest first.
     left: BTreeMap<SessionId, VecDeque<Touch>>,
 }
 
-/// Consecutive changes, the first of which may be forgotten.
+/// A run of consecutive changes. Its oldest changes may already be compacted.
 struct Block {
-    /// It begins after this revision.
+    /// The block starts after this revision.
     after: Revision,
     last: Revision,
-    /// Where it touches which key, in the order of the keys and then of the revisions.
+    /// The block's events, sorted by key and then by revision.
     touches: OnceLock<Box<[(Key, Touch)]>>,
 }
 
-/// Where a key was touched: the event at `position` in the change of `revision`.
+/// Refers to the event at index `position` in the change of `revision`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Touch {
     revision: Revision,
     position: u32,
 }
 
-/// Touched keys of a range, in order from both ends, each with its first touch after a revision.
+/// The keys of a range that changed after some revision, each with its first event after that revision. They can be
+/// taken in order from either end.
 pub(crate) struct Touched<'a> {
-    /// Of each block.
+    /// The matching part of each block's index.
     blocks: Vec<&'a [(Key, Touch)]>,
-    /// Of what is looked at one by one.
+    /// The keys found by scanning changes without an index.
     loose: BTreeMap<&'a Key, Touch>,
 }
 
-/// Of a range.
+/// One end of a range.
 #[derive(Clone, Copy)]
 pub(crate) enum End {
     Front,
@@ -115,7 +122,7 @@ impl History {
         self.changes.push_back(change);
     }
 
-    /// Forget changes up to and including `target`, one slice of them, and pass each to `forgotten`.
+    /// Removes up to one batch of changes, up to and including `target`, and passes each to `forgotten`.
     pub fn compact(&mut self, target: Revision, mut forgotten: impl FnMut(&Change)) {
         let mut events = 0;
         for _ in 0..COMPACT_SLICE {
@@ -137,7 +144,7 @@ impl History {
         self.blocks.drain(..gone);
     }
 
-    /// Forget the oldest time that a key left the session.
+    /// Removes the oldest record of a key being detached from the session.
     fn forget_left(&mut self, id: SessionId) {
         if let btree_map::Entry::Occupied(mut left) = self.left.entry(id) {
             left.get_mut().pop_front();
@@ -147,7 +154,7 @@ impl History {
         }
     }
 
-    /// The change of a revision that is still here.
+    /// Returns the change of a revision, if the history has it.
     pub fn change(&self, revision: Revision) -> Option<&Arc<Change>> {
         let position = revision.0.checked_sub(self.compacted.0)?.checked_sub(1)?;
         self.changes.get(usize::try_from(position).ok()?)
@@ -160,7 +167,7 @@ impl History {
         self.changes.range(skip..)
     }
 
-    /// Keys of a range that were touched after `at`.
+    /// Returns the keys of a range that changed after `at`.
     pub fn touched(&self, bounds: &Bounds, at: Revision) -> Touched<'_> {
         let of_block = |number| {
             let touches = self.block(number);
@@ -175,8 +182,7 @@ impl History {
             &touches[begin..end]
         };
         let mut whole = self.blocks_after(at);
-        // Of a block that begins before the revision the rest is looked at one by one: its touches may be older, and even
-        // be forgotten.
+        // If a block starts before `at`, scan the rest of it. Its index may include older events, even compacted ones.
         let cut = whole.next_if(|number| self.blocks[*number].after < at);
         let rest = cut.into_iter().flat_map(|number| self.events_after(at, self.blocks[number].last));
         let mut loose = BTreeMap::new();
@@ -189,7 +195,7 @@ impl History {
         Touched { blocks, loose }
     }
 
-    /// The first touch of a key after `at`.
+    /// Returns the first event of a key after `at`.
     pub fn first_touch(&self, key: &Key, at: Revision) -> Option<Touch> {
         let of_block = |number| {
             let touches = self.block(number);
@@ -200,13 +206,13 @@ impl History {
         self.blocks_after(at).find_map(of_block).or_else(loose)
     }
 
-    /// What a touched key was before.
+    /// Returns the key's record before the event.
     pub fn before(&self, touch: Touch) -> Option<&Arc<Record>> {
         self.event(touch)?.1.previous.as_ref()
     }
 
-    /// The newest event with which each key under a prefix (family byte first; empty for all) left a session after
-    /// `at`, in the order of the keys.
+    /// For each key under `prefix` that was detached from the session after `at`, returns the newest such event, in key
+    /// order. The prefix starts with the resource type byte, or is empty to select all keys.
     pub fn left(
         &self,
         id: SessionId,
@@ -235,7 +241,7 @@ impl History {
         let loose = self.loose_after(self.compacted).rev().filter(move |(_, event)| event.key == loose);
         let touches = loose.map(|(touch, _)| touch);
         let all = touches.chain((0..self.blocks.len()).rev().flat_map(of_block));
-        // What is forgotten may still be in the index of its block.
+        // A block's index can still refer to compacted changes.
         all.filter_map(|touch| self.event(touch))
     }
 
@@ -244,12 +250,12 @@ impl History {
         Some((change, change.events.get(touch.position as usize)?))
     }
 
-    /// The blocks that have a change after `at`, by their numbers.
+    /// Returns the indexes of the blocks that have a change after `at`.
     fn blocks_after(&self, at: Revision) -> Peekable<Range<usize>> {
         (self.blocks.partition_point(|block| block.last <= at)..self.blocks.len()).peekable()
     }
 
-    /// Where a block touches which key. Sorted by the first who asks.
+    /// Returns a block's sorted index, and builds it on first use.
     fn block(&self, number: usize) -> &[(Key, Touch)] {
         let Block { after, last, touches } = &self.blocks[number];
         touches.get_or_init(|| {
@@ -260,12 +266,12 @@ impl History {
         })
     }
 
-    /// What was touched after a revision, up to and including another.
+    /// Returns the events after revision `after`, up to and including `upto`.
     fn events_after(&self, after: Revision, upto: Revision) -> impl Iterator<Item = (Touch, &Event)> {
         self.changes_after(after).take_while(move |change| change.revision <= upto).flat_map(touched)
     }
 
-    /// What was touched after `at` by the changes that make no block yet.
+    /// Returns the events after `at` that are not in a block yet.
     fn loose_after(&self, at: Revision) -> impl DoubleEndedIterator<Item = (Touch, &Event)> + use<'_> {
         let last = self.blocks.back().map_or(self.compacted, |block| block.last);
         self.changes_after(last.max(at)).flat_map(touched)
@@ -305,22 +311,22 @@ fn at_end(touches: &[(Key, Touch)], end: End) -> Option<&(Key, Touch)> {
     }
 }
 
-/// What a change touches.
+/// Returns the events of a change, each with a reference to it.
 fn touched(change: &Arc<Change>) -> impl DoubleEndedIterator<Item = (Touch, &Event)> {
     let revision = change.revision;
     change.events.iter().enumerate().map(move |(position, event)| {
-        let position = u32::try_from(position).expect("an entry has fewer events");
+        let position = u32::try_from(position).expect("an entry has fewer than 2^32 events");
         (Touch { revision, position }, event)
     })
 }
 
-/// The session a key left with this event.
+/// Returns the session that this event detached its key from.
 fn left_session(event: &Event) -> Option<SessionId> {
     let from = event.previous.as_ref()?.session?;
     (event.record.as_ref().and_then(|record| record.session) != Some(from)).then_some(from)
 }
 
-/// What an event counts in the bytes of the history, on disk and in memory alike.
+/// Returns the size of an event for the history limits. The same size is used on disk and in memory.
 pub(crate) fn event_bytes(event: &Event) -> usize {
     let value = |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.value.len());
     event.key.as_bytes().len() + value(&event.record).max(value(&event.previous)) + EVENT_OVERHEAD

@@ -1,16 +1,16 @@
-//! Remembered replies: a retry with its idempotency key answers the first reply and changes nothing.
+//! Stores replies by idempotency key, so that a retry returns the first reply and changes nothing.
 //!
-//! Of each change stays what a retry needs and no more, some sixty bytes, so that an hour of thousands a second fits into
-//! a quarter of the quota. It stands in blocks in the order of the log, and the oldest goes once it is an hour old, or
-//! for want of room. A long reply is kept whole while there is room for it, and then only that it was given.
+//! A record holds only what a retry needs, about 60 bytes, so that an hour of thousands of writes per second fits into
+//! a quarter of the quota. Records are kept in blocks in log order. The oldest block is evicted when it is an hour old
+//! or space runs out. A long reply is kept in full while there is space, and after that only in a short form.
 //!
-//! An entry ages what is remembered by a second at most, so no leap of a clock forgets anything. A key that carries its
-//! time (a UUID of version 7) and is no younger than one that was forgotten is refused: nobody knows any more whether its
-//! change was made. All this follows from the entries alone, so all nodes remember the same.
+//! One entry ages the records by at most a second, so a clock jump does not evict them. A version 7 UUID embeds its
+//! creation time. If such a key is unknown and no newer than an evicted one, the command is rejected, because the
+//! store cannot tell whether it was applied. All of this depends only on the log, so all nodes store the same replies.
 //!
-//! What is remembered: every success, and the refusals that no retry can turn into a success ([`is_final`]).
-//! Any other refusal changed nothing and depended on the moment (a condition, a full quota, a held lock): its retry
-//! is judged afresh, and has its one effect then.
+//! Every success is stored, and so are the rejections that no retry can turn into a success ([`is_final`]). Any other
+//! rejection changed nothing and depended on the state at the time, such as a failed condition, a full quota or a held
+//! lock. Its retry is evaluated again, and can then take effect once.
 
 mod block;
 pub(crate) mod former;
@@ -34,36 +34,37 @@ use places::Places;
 use rows::Part;
 pub(crate) use rows::{Saved, SavedRow, is_ours};
 
-/// A key that carries a time so far ahead of the log's carries none.
+/// A timestamp in a key is ignored if it is more than this far ahead of log time.
 const AHEAD: Millis = Millis(60_000);
-/// An encoded reply above this is long.
+/// An encoded reply above this many bytes counts as long.
 const LONG: usize = 128;
-/// Bytes accounted for a long reply beside its own.
+/// Bytes counted per long reply in addition to its length.
 const LONG_OVERHEAD: usize = 96;
 
 #[derive(Default)]
 pub(crate) struct Replies {
-    /// What was remembered by the rules of before.
+    /// Replies stored below feature level 2.
     pub former: former::Replies,
-    /// Time as it passes here.
+    /// The clock by which records age.
     pub age: Timestamp,
-    /// The newest time that a forgotten key carried.
+    /// The newest timestamp embedded in an evicted key.
     pub forgotten: Timestamp,
-    /// Number of the first block. Records are numbered through all blocks.
+    /// The number of the first block. Records are numbered consecutively across blocks.
     first: u64,
     blocks: VecDeque<Arc<Block>>,
     places: Places,
     bytes: usize,
-    /// Long replies by the numbers of their records.
+    /// Long replies by record number.
     long: BTreeMap<u64, Arc<[u8]>>,
     long_bytes: usize,
     unsaved: rows::Unsaved,
-    /// Where a reply is encoded, only there to be reused.
+    /// A reusable buffer for encoding replies.
     scratch: Vec<u8>,
 }
 
 impl Replies {
-    /// Log time went on: forget a slice of what is too old or has no room. It is more than one entry adds.
+    /// Advances the clock and evicts one batch of records that are too old or over the size limit. A batch is larger
+    /// than what one entry adds.
     pub fn pass(&mut self, level: Level, before: Timestamp, now: Timestamp, quota_bytes: u64) {
         if level < Level::TWO {
             self.age = now;
@@ -77,13 +78,14 @@ impl Replies {
         }
         let Some(oldest) = self.blocks.front() else { return };
         let is_old = oldest.age.after(Millis(IDEMPOTENCY_MS)) <= self.age;
-        // The last one stays: the next goes on from its number.
+        // Keep the last block, because the next block's number follows from it.
         if self.blocks.len() > 1 && (is_old || self.bytes as u64 > idempotency_bytes(quota_bytes)) {
             self.forget_block();
         }
     }
 
-    /// What is answered to a key without doing anything: because it is known, or because nobody can know any more.
+    /// Returns the response to a key if its command must not run: the stored reply, or a rejection because the key was
+    /// reused or may have been evicted.
     pub fn answer(
         &self,
         principal: &Principal,
@@ -110,7 +112,7 @@ impl Replies {
         Some(reply.ok_or(Refusal::IdempotencyKeyReused))
     }
 
-    /// Remember a reply, if it is of the kind that is remembered.
+    /// Stores a reply, unless it is a rejection that a retry could turn into a success.
     pub fn remember(
         &mut self,
         level: Level,
@@ -145,7 +147,7 @@ impl Replies {
         block.carried = block.carried.max(carried(&asked.key, now));
         self.places.insert(name, number);
         self.unsaved.blocks = self.unsaved.blocks.min(last);
-        // The newest always stays, however long it is.
+        // Always keep the newest reply, however long it is.
         while self.long_bytes > IDEMPOTENCY_LONG_BYTES && self.long.len() > 1 {
             self.forget_long();
         }
@@ -185,7 +187,7 @@ impl Replies {
     }
 }
 
-/// What a key is found by: a hash of it and of whose it is.
+/// Hashes a principal and an idempotency key into the value by which their record is found.
 fn name(principal: &Principal, key: &str) -> u128 {
     let mut hasher = Xxh3::new();
     hasher.update(&(principal.0.len() as u64).to_le_bytes());
@@ -194,7 +196,7 @@ fn name(principal: &Principal, key: &str) -> u128 {
     hasher.digest128()
 }
 
-/// The time in a key that is a UUID of version 7, if it is not far beyond `now`; 0 in all others.
+/// Returns the timestamp in a version 7 UUID. Returns 0 for any other key, and for a timestamp far ahead of `now`.
 fn carried(key: &str, now: Timestamp) -> Timestamp {
     let bytes = key.as_bytes();
     let is_uuid = bytes.len() == 36
@@ -209,7 +211,7 @@ fn carried(key: &str, now: Timestamp) -> Timestamp {
     if is_uuid && time <= now.after(AHEAD).0 { Timestamp(time) } else { Timestamp(0) }
 }
 
-/// No retry of the same command can ever succeed.
+/// Returns whether no retry of the rejected command can ever succeed.
 fn is_final(refusal: &Refusal) -> bool {
     match refusal {
         Refusal::SessionExpired(_)

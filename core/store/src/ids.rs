@@ -1,4 +1,4 @@
-//! Newtypes for every identity and unit that crosses the store's border.
+//! Defines the identifiers, units, keys and values that the store's interface uses.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -7,9 +7,9 @@ use minicbor::{Decode, Encode};
 
 use crate::stored::Stored;
 
-/// The global counter of changes. The empty store is at revision 0, the first change makes revision 1; every
-/// mutating entry takes one step and all its changes share it; an entry that changes nothing does not move it.
-/// The rules of etcd v3. Fencing tokens are numbers of the same kind: see [`crate::Txn::token`].
+/// The global change counter, with the rules of etcd v3. The empty store is at revision 0. Each entry that changes
+/// something increments it by one, and all changes of that entry share the revision. Other entries do not affect it.
+/// Fencing tokens have this type too; see [`crate::Txn::next_token`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Revision(#[n(0)] pub u64);
@@ -28,13 +28,13 @@ impl fmt::Display for Revision {
     }
 }
 
-/// Milliseconds since the Unix epoch, as stamped into log entries by leaders. Never read from a clock here.
+/// Milliseconds since the Unix epoch, as the leader stamps them on log entries. The store never reads a clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Timestamp(#[n(0)] pub u64);
 
 impl Timestamp {
-    /// The instant `span` later; saturates at the end of time.
+    /// Returns the time `span` later, saturating on overflow.
     #[must_use]
     pub fn after(self, span: Millis) -> Self {
         Self(self.0.saturating_add(span.0))
@@ -52,8 +52,8 @@ impl Timestamp {
 #[cbor(transparent)]
 pub struct Millis(#[n(0)] pub u64);
 
-/// A session: 63 bits chosen at random by the proposer, or any 64 that a client of etcd chooses for its lease; printed as
-/// 16 hex digits. Zero is never a session.
+/// A session ID: 63 random bits chosen by the proposer, or any 64 bits that an etcd client chooses for a lease. It is
+/// printed as 16 hex digits, and is never zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct SessionId(#[n(0)] pub u64);
@@ -91,69 +91,70 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// One address space of the store. Every stored key begins with the byte of its family, so that the keys of
-/// one family cannot be named from another: a raw key-value write cannot reach the state of a recipe.
+/// A namespace of the store, such as plain keys, sessions or locks. Every stored key starts with the byte of its
+/// resource type, so a plain key-value write cannot reach the state of a recipe.
 ///
-/// The store owns those that are named here; a [`crate::Program`] owns the other small letters that it declares.
+/// The store owns the types that are defined here. A [`crate::Program`] owns the other lowercase letters that it
+/// declares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Family(pub u8);
 
 impl Family {
-    /// Raw keys of users.
+    /// Plain keys that clients write.
     pub const KV: Family = Family(b'k');
-    /// Session records, one key per session: its eight bytes, big endian.
+    /// Sessions, one key each. The key's name is the session ID as eight big-endian bytes.
     pub const SESSION: Family = Family(b's');
     /// Roles, users and tokens.
     pub const ACCESS: Family = Family(b'u');
-    /// Only in rules: settings, history and figures.
+    /// Settings, history and statistics. Used only in rules.
     pub const CLUSTER: Family = Family(b'z');
-    /// Who requested each position in a wait queue. Not a letter, so that no rule reaches it.
+    /// Who requested each position in a wait queue. It is not a letter, so that no rule covers it.
     pub const WAITERS: Family = Family(b'~');
-    /// Only in rules: each family.
+    /// A wildcard for every resource type. Used only in rules.
     pub const ANY: Family = Family(b'*');
 }
 
-/// A key: the family byte, then the name (any bytes, 1..=512 of them in the KV family). Cheap to clone.
+/// A key: the resource type byte followed by a name of arbitrary bytes (1 to 512 for a plain key). Cheap to clone.
 ///
-/// A key is compared many times for each time it is made, mostly in ordered maps of many: a short one is stored in
-/// place, so that comparing it touches no other memory, and is compared as a few numbers.
+/// Keys are compared far more often than they are created, mostly in large ordered maps. So a short key is stored
+/// inline and compared as a few integers, without touching other memory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key(Stored);
 
 impl Key {
-    /// The key `name` of `family`.
+    /// Creates the key with this resource type and name.
     #[must_use]
     pub fn new(family: Family, name: &[u8]) -> Self {
         Self(Stored::new(&[family.0]).joined(&[name]))
     }
 
-    /// The key that begins with the bytes of this one and goes on with these: of something that belongs to it.
+    /// Returns this key with `rest` appended, typically to name something that belongs to it.
     #[must_use]
     pub fn within(&self, rest: &[&[u8]]) -> Self {
         Self(self.0.joined(rest))
     }
 
-    /// The family it belongs to.
+    /// Returns the key's resource type.
     #[must_use]
     pub fn family(&self) -> Family {
         Family(self.as_bytes()[0])
     }
 
-    /// The name within the family.
+    /// Returns the name, without the resource type byte.
     #[must_use]
     pub fn name(&self) -> &[u8] {
         &self.as_bytes()[1..]
     }
 
-    /// Family byte and name together: the sort order of the store.
+    /// Returns the resource type byte and the name. The store sorts keys by these bytes.
     #[must_use]
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    /// The first key after all that start with `prefix` (family byte first); `None` if nothing can follow.
-    /// With the prefix of a range as its start, this is the range's end.
+    /// Returns the exclusive end of the range of keys that start with `prefix`, which includes the resource type byte.
+    /// Returns `None` if no key sorts after that range.
     #[must_use]
     pub fn after_prefix(prefix: &[u8]) -> Option<Self> {
         let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
@@ -162,14 +163,14 @@ impl Key {
         Some(Self(after))
     }
 
-    /// A key from its stored bytes; `None` if there is no family byte.
+    /// Creates a key from its stored bytes. Returns `None` if they are empty.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         (!bytes.is_empty()).then(|| Self(Stored::new(bytes)))
     }
 }
 
-/// As its bytes: it can be looked up by them.
+/// Hashes like its bytes, so that a map can be searched with a byte slice.
 impl Hash for Key {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.as_bytes().hash(state);
@@ -200,12 +201,11 @@ impl<C> Encode<C> for Key {
 
 impl<'b, C> Decode<'b, C> for Key {
     fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
-        Key::from_bytes(d.bytes()?).ok_or_else(|| minicbor::decode::Error::message("a key without a family"))
+        Key::from_bytes(d.bytes()?).ok_or_else(|| minicbor::decode::Error::message("the key is empty"))
     }
 }
 
-/// Bytes of a user: a value, a payload. Immutable, cheap to clone; a short one, such as most rows of recipes, is stored
-/// in place.
+/// An immutable value or payload that is cheap to clone. A short one, such as most recipe records, is stored inline.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Value(Stored);
 

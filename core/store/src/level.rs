@@ -1,40 +1,42 @@
-//! The level of the log: by which rules an entry is applied.
+//! Defines feature levels, which select the rules by which a log entry is applied.
 //!
-//! Replicas are equal because each applies the same entries by the same rules, and a node applies the end of its log
-//! again whenever it starts. So a rule that gives another state for the same entry never replaces the one before it:
-//! it begins at a level. The level is part of the state and rises by an entry of its own ([`crate::Action::Raise`]),
-//! which the leader proposes once every member knows it. What stands before that entry is applied as it was.
+//! Replicas stay equal because they apply the same entries by the same rules, and a node replays the end of its log on
+//! every start. So a rule that produces a different state for the same entry never replaces the old rule. It takes
+//! effect at a new feature level. The level is part of the state. The leader raises it with
+//! [`crate::Action::RaiseLevel`] once every member supports it, and earlier entries keep their old behavior.
 //!
-//! | level | since |
-//! |---|---|
-//! | 1 | format 1 |
-//! | 2 | each grant has its own token, no entry's time grows with what lies there |
-//! | 3 | requests are written down beside what they claim; a receiver has a second to collect its messages |
-//! | 4 | dropped messages and permanent instances are counted; a delay must end in time; a break opens a closed lock; epochs |
-//! | 5 | etcd's transactions, leases and compaction, and its keys of version 2; a huge change is not kept in the history; a key of any length is read, compared and deleted |
-//! | 6 | users, roles and tokens; the entries of a closed cluster are judged |
-//! | 7 | unreleased; `CHANGELOG.md` lists its rules |
+//! Each constant of [`FeatureLevel`] is named after one feature of its level, and its comment lists the others.
 //!
-//! `txn.level() < Level::TWO` asks for the rules of before. What they do stands together, in `former` modules, and goes
-//! when no log of that level has to be opened any more.
+//! A check such as `txn.level() < FeatureLevel::UNIQUE_TOKENS` selects the old behavior. Its code is collected in
+//! `legacy` modules, and can be removed once logs of that level no longer have to be opened.
 
 use minicbor::{Decode, Encode};
 
-/// A level of the log. Levels only rise.
+/// A feature level. The level of a cluster never decreases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Level(#[n(0)] pub u8);
 
 impl Level {
-    /// Of a log in which nobody has raised it.
+    /// Level 1, the level of a log in which it was never raised (data format 1).
     pub const FIRST: Self = Self(1);
+    /// Level 2: each grant has its own fencing token, and the time to apply an entry does not grow with the stored
+    /// data.
     pub const TWO: Self = Self(2);
+    /// Level 3: the store tracks the requests of each claim, and a receiver has a second to collect its messages.
     pub const THREE: Self = Self(3);
+    /// Level 4: epochs. Also, dropped messages and permanent instances are counted, a delay must end in time, and
+    /// breaking a lock ends its lock delay.
     pub const FOUR: Self = Self(4);
+    /// Level 5: etcd's transactions, leases, compaction and v2 keys. Also, an oversized change is not kept in the
+    /// history, and keys of any length can be read, compared and deleted.
     pub const FIVE: Self = Self(5);
+    /// Level 6: users, roles and tokens. Entries are authorized while authentication is enabled.
     pub const SIX: Self = Self(6);
+    /// Level 7, unreleased: waiters that lose access are removed. Also self-service tokens, incarnations, epochs that
+    /// begin with a log entry, tombstones, and cost limits for transactions. `CHANGELOG.md` marks its changes with (7).
     pub const SEVEN: Self = Self(7);
-    /// The highest that this build can apply.
+    /// The highest level that this build supports.
     pub const NEWEST: Self = Self::SEVEN;
 }
 

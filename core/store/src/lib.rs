@@ -1,8 +1,11 @@
-//! The state machine of Coracle: keys with revisions, sessions, transactions, history, idempotency.
+//! This crate is Coracle's replicated state machine: versioned keys, sessions, transactions, history and idempotency.
 //!
-//! Pure: no clock, no IO, no threads, no randomness, no iteration in hash order. Time, ids and everything else that
-//! could differ between nodes comes in as data, in the log entry. Given the same entries, every node has the same
-//! state, bit for bit, and [`Store::hash`] proves it.
+//! It is deterministic. It uses no clock, IO, threads, randomness or iteration in hash order. Time, IDs and anything
+//! else that could differ between nodes arrive as data in the log entry. Nodes that apply the same entries have exactly
+//! the same state, which [`Store::hash`] verifies.
+//!
+//! [`Store::apply`] applies a [`Command`] and returns a [`Reply`]. A [`View`] reads the state, and recipes plug in
+//! through [`Program`].
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 

@@ -1,4 +1,4 @@
-//! What a restored state remembers of its restore: which clusters it replaces, and whether its epoch has begun (ADR 0033).
+//! Records which clusters a restored state replaces, and whether its epoch has begun (ADR 0033).
 
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
@@ -8,7 +8,7 @@ use crate::epoch::Epoch;
 use crate::level::Level;
 use crate::store::Store;
 
-/// Empty in a state that was never restored, or only below level 7.
+/// The restore history of a state. It is empty if the state was never restored, or only below feature level 7.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Lineage {
     #[n(0)]
@@ -22,7 +22,8 @@ pub(crate) struct Lineage {
 pub struct Predecessor {
     #[n(0)]
     cluster: ByteArray<16>,
-    /// The time of the restore, if the operator declared the replacement. Its members then stop even if they still serve.
+    /// The time of the restore, if the operator declared the replacement. Its members then stop even if they still
+    /// serve.
     #[n(1)]
     pub declared_at: Option<Epoch>,
 }
@@ -42,7 +43,7 @@ impl Predecessor {
 /// A restore that waits for [`crate::Action::BeginEpoch`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Pending {
-    /// A clock that shows an earlier second is wrong.
+    /// The earliest epoch that may begin. A clock that shows an earlier second is wrong.
     #[n(0)]
     pub earliest: Epoch,
     /// Applied as soon as the epoch has begun.
@@ -63,8 +64,8 @@ impl Store {
         self.state.lineage.pending.as_ref().map(|pending| pending.earliest.max(self.next_epoch()))
     }
 
-    /// The epoch that this cluster began after its restore. `None` if it was never restored, has not begun its epoch, or is
-    /// below level 7, where a member may be too old to read an epoch in a greeting.
+    /// The epoch that this cluster began after its restore. `None` if it was never restored, has not begun its epoch,
+    /// or is below level 7, where a member may be too old to read an epoch in the peer handshake.
     #[must_use]
     pub fn restored_epoch(&self) -> Option<Epoch> {
         let state = &self.state;

@@ -1,8 +1,7 @@
-//! Sessions that live and still give reason to worry: the suspect, who missed renewals, and the stalled, whose work
-//! does not move.
+//! Marks live sessions as suspect (they missed renewals) or stalled (their progress has stopped changing).
 //!
-//! Renewals are not logged, so only the leader can say who is suspect. Progress is logged, so log time says who has
-//! stalled, on every node alike and across changes of the lead.
+//! Renewals are not logged, so only the leader can tell which sessions are suspect. Progress is logged, so log time
+//! determines which have stalled, identically on all nodes and across leader changes.
 
 use crate::apply::Entry;
 use crate::command::Expiry;
@@ -12,7 +11,7 @@ use crate::record::ContentType;
 use crate::session::{self, Session};
 
 impl Entry<'_> {
-    /// Note which sessions missed two thirds of their time, as the leader saw them, and which are renewed again.
+    /// Marks the sessions that the leader saw go unrenewed for two thirds of their TTL, and unmarks the `renewed` ones.
     pub(crate) fn doubt(&mut self, missing: &[Expiry], renewed: &[SessionId]) {
         for doubt in missing {
             let now = self.txn.now();
@@ -26,7 +25,7 @@ impl Entry<'_> {
         }
     }
 
-    /// Note which sessions have not moved for as long as they said they would; a slice of them.
+    /// Marks one batch of the sessions whose progress has not changed within their `stall_after`.
     pub(crate) fn stall(&mut self) {
         for _ in 0..STALL_SLICE {
             let now = self.txn.now();
@@ -41,7 +40,7 @@ impl Entry<'_> {
         }
     }
 
-    /// Change a living session, if `change` does.
+    /// Calls `change` on a live session, and stores the result if it returns `Some`.
     fn change(&mut self, id: SessionId, change: impl FnOnce(&mut Session) -> Option<()>) {
         let Some(session) = self.txn.state.sessions.get(id) else { return };
         let mut session = Session::clone(session);

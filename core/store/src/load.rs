@@ -1,4 +1,4 @@
-//! Building a store again from the rows of a checkpoint or snapshot.
+//! Rebuilds a store from the rows of a checkpoint or snapshot.
 
 mod verify;
 
@@ -24,16 +24,16 @@ use crate::session::Session;
 use crate::store::{State, Store};
 use crate::tombstones::{self, Tombstones};
 
-/// Why rows do not make a store.
+/// The reason why a store cannot be loaded from a set of rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LoadError {
-    /// A row that does not decode.
+    /// A row does not decode, or is inconsistent with the other rows.
     Row { table: Table, reason: String },
-    /// The rows are of a level of the log that this build does not know.
+    /// The rows have a feature level that this build does not support.
     Newer(Level),
-    /// No head row.
+    /// The head row is missing.
     Headless,
-    /// The state hash of the rows is not the one of the head: the checkpoint is damaged.
+    /// The hash of the rows differs from the one in the head row, so the checkpoint is damaged.
     Hash { expected: u128, actual: u128 },
 }
 
@@ -44,11 +44,11 @@ impl std::fmt::Display for LoadError {
             Self::Newer(Level(level)) => {
                 write!(
                     f,
-                    "written by a newer version: the log is at level {level}, this version knows {}",
+                    "written by a newer version: the data is at feature level {level}, and this version supports up to {}",
                     Level::NEWEST.0
                 )
             }
-            Self::Headless => write!(f, "checkpoint without a head row"),
+            Self::Headless => write!(f, "the checkpoint has no head row"),
             Self::Hash { expected, actual } => {
                 write!(f, "state hash mismatch expected={expected:032x} actual={actual:032x}")
             }
@@ -58,7 +58,7 @@ impl std::fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
-/// Builds a store from rows in table order, each table in key order (so that a million keys load in a second).
+/// Builds a store from rows in table and key order. That order lets it load a million keys in a second.
 pub struct Loader {
     program: Box<dyn Program>,
     head: Option<(Level, Head, Vec<u8>)>,
@@ -78,15 +78,15 @@ impl Loader {
         Self { program, head: None, keys, chunks, tombstones, former_replies, replies, claims }
     }
 
-    /// Take one row.
+    /// Adds one row.
     ///
     /// # Errors
-    /// [`LoadError::Row`].
+    /// [`LoadError::Row`] if it does not decode; [`LoadError::Newer`] if the feature level is not supported.
     pub fn row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let row = |reason: String| LoadError::Row { table, reason };
         if table == Table::Head {
             let bytes = hash::unseal(value).ok_or_else(|| row("checksum mismatch".into()))?;
-            let Some((&level, bytes)) = bytes.split_first() else { return Err(row("empty".into())) };
+            let Some((&level, bytes)) = bytes.split_first() else { return Err(row("empty row".into())) };
             if Level(level) > Level::NEWEST {
                 return Err(LoadError::Newer(Level(level)));
             }
@@ -102,11 +102,11 @@ impl Loader {
         match table {
             Table::Head => {}
             Table::Keys => {
-                let key = Key::from_bytes(key).ok_or("a key without a family")?;
+                let key = Key::from_bytes(key).ok_or("the key is empty")?;
                 self.keys.push((key, Arc::new(minicbor::decode(value).map_err(unreadable)?)));
             }
             Table::Changes if tombstones::is_row(key) => {
-                self.tombstones.load(key, value).ok_or("an unreadable tombstone")?;
+                self.tombstones.load(key, value).ok_or("invalid tombstone")?;
             }
             Table::Changes => {
                 let shared = |key: &Key, at: Revision| {
@@ -116,12 +116,12 @@ impl Loader {
                 };
                 self.chunks.push(chunk::decode(value, &shared).map_err(unreadable)?);
             }
-            Table::Replies if claim::is_ours(key) => self.claims.load(key, value).ok_or("unreadable")?,
+            Table::Replies if claim::is_ours(key) => self.claims.load(key, value).ok_or("invalid claim")?,
             Table::Replies if idempotency::is_ours(key) => {
-                self.replies.load(key, value).ok_or("unreadable, or not the next")?;
+                self.replies.load(key, value).ok_or("stored replies are invalid or out of sequence")?;
             }
             Table::Replies => {
-                let (principal, key) = split_reply_key(key).ok_or("a key without a principal")?;
+                let (principal, key) = split_reply_key(key).ok_or("invalid key of a stored reply")?;
                 let KeptRow { time, number, fingerprint, reply } =
                     minicbor::decode(value).map_err(unreadable)?;
                 self.former_replies.push((
@@ -134,10 +134,10 @@ impl Loader {
         Ok(())
     }
 
-    /// The store, verified against the hash in its head.
+    /// Builds the store and verifies it against the hash in the head row.
     ///
     /// # Errors
-    /// [`LoadError::Headless`], [`LoadError::Hash`]; [`LoadError::Row`] if rows do not fit each other.
+    /// [`LoadError::MissingHead`], [`LoadError::Hash`], or [`LoadError::Row`] if the rows are inconsistent.
     pub fn finish(self) -> Result<Store, LoadError> {
         let Some((level, head, head_row)) = self.head else { return Err(LoadError::Headless) };
         let mut state = State {
@@ -167,7 +167,7 @@ impl Loader {
         let misfit = |table, reason: &str| LoadError::Row { table, reason: reason.into() };
         for (key, record) in state.keys.iter() {
             if key.family() == crate::Family::SESSION && Session::decode(&record.value).is_err() {
-                return Err(misfit(Table::Keys, "a session that does not decode"));
+                return Err(misfit(Table::Keys, "invalid session"));
             }
             state.sessions.replaced(key, None, Some(record));
             state.waits.replaced(key, None, Some(record));
@@ -182,7 +182,7 @@ impl Loader {
                     continue;
                 }
                 if change.revision != state.history.newest().next() {
-                    return Err(misfit(Table::Changes, "a gap in the history"));
+                    return Err(misfit(Table::Changes, "the history has a gap"));
                 }
                 state.history.push(Arc::new(change));
             }

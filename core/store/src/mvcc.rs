@@ -1,4 +1,6 @@
-//! The current keys, with what is counted over them: live bytes, the number of keys, the sum of row hashes.
+//! Multi-version key storage. This file holds the current keys, and the submodules hold their history.
+//!
+//! Every write also updates the live bytes, the key count and the sum of the row hashes, so none of them needs a scan.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map;
@@ -11,14 +13,15 @@ use crate::limits::KEY_OVERHEAD;
 use crate::record::Record;
 use crate::steps::step;
 
+/// The current record of every key, with running totals.
 #[derive(Default)]
 pub(crate) struct Keys {
     records: BTreeMap<Key, Arc<Record>>,
     /// Bytes counted against the quota.
     pub live_bytes: u64,
-    /// The same by family.
+    /// Live bytes per resource type.
     families: Families,
-    /// Keys of the KV family.
+    /// The number of plain keys.
     pub kv_count: usize,
     /// Wrapping sum of the row hashes.
     pub sum: u128,
@@ -26,7 +29,7 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// All keys at once; fastest when `rows` is sorted.
+    /// Builds the map from all keys at once. This is fastest if `rows` is sorted.
     pub fn build(rows: Vec<(Key, Arc<Record>)>) -> Self {
         let mut keys = Self { records: rows.into_iter().collect(), ..Self::default() };
         for (key, record) in &keys.records {
@@ -38,12 +41,12 @@ impl Keys {
         keys
     }
 
-    /// Only to be read: nothing is counted over them.
+    /// Builds a map for reading only. The totals are not computed.
     pub fn unaccounted(rows: Vec<(Key, Arc<Record>)>) -> Self {
         Self { records: rows.into_iter().collect(), ..Self::default() }
     }
 
-    /// Live bytes of each family that has any.
+    /// Returns the live bytes of each resource type that has any.
     pub fn families(&self) -> impl Iterator<Item = (Family, u64)> + use<'_> {
         let bytes = (0..=u8::MAX).map(Family).zip(&self.families.0);
         bytes.filter(|(_, bytes)| **bytes > 0).map(|(family, bytes)| (family, *bytes))
@@ -55,7 +58,7 @@ impl Keys {
         record
     }
 
-    /// The key as it is stored, with its record: to share its bytes instead of holding them twice.
+    /// Returns the stored key with its record, so that the caller can share the key's bytes instead of copying them.
     pub fn stored(&self, key: &Key) -> Option<(&Key, &Arc<Record>)> {
         step(0);
         self.records.get_key_value(key)
@@ -76,7 +79,7 @@ impl Keys {
         self.records.range(bounds)
     }
 
-    /// Write what is made of the present record. Answers the key as it is stored, what it was, and what it is.
+    /// Writes the record that `make` derives from the current one. Returns the stored key and both records.
     pub fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> Written {
         let (key, previous, record) = match self.records.entry(key) {
             btree_map::Entry::Vacant(place) => {
@@ -95,7 +98,7 @@ impl Keys {
         Written { key, previous, record }
     }
 
-    /// Set or remove a key and answer what it was.
+    /// Sets or removes a key, and returns its previous record.
     pub fn replace(&mut self, key: &Key, record: Option<&Arc<Record>>) -> Option<Arc<Record>> {
         let previous = match record {
             Some(new) => self.records.insert(key.clone(), new.clone()),
@@ -105,7 +108,7 @@ impl Keys {
         previous
     }
 
-    /// A key went from one record to another, or to none.
+    /// Updates the totals after a key has changed from `previous` to `record`.
     fn count(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
         let kv = usize::from(key.family() == Family::KV);
         step(record.map_or(0, |record| record.value.len()));
@@ -139,9 +142,9 @@ impl Families {
     }
 }
 
-/// What a write did.
+/// The result of a write.
 pub(crate) struct Written {
-    /// As it is stored, to share its bytes instead of holding them twice.
+    /// The stored key, whose bytes are shared with the map.
     pub key: Key,
     pub previous: Option<Arc<Record>>,
     pub record: Arc<Record>,
@@ -152,22 +155,22 @@ pub(crate) fn size(key: &Key, value_bytes: usize) -> u64 {
     (key.as_bytes().len() + value_bytes + KEY_OVERHEAD) as u64
 }
 
-/// Bounds of a range of keys. They are keys, so that a search compares keys and not bytes (see [`Key`]).
+/// The bounds of a key range. They are keys and not byte slices, because keys compare faster (see [`Key`]).
 pub(crate) type Bounds = (Bound<Key>, Bound<Key>);
 
-/// The keys from `start` to before `end`, never leaving the family of `start`; `None` is its end.
+/// Returns the bounds of `start..end`, clipped to the resource type of `start`. `None` is the end of that type.
 pub(crate) fn between(start: &Key, end: Option<&Key>) -> Bounds {
     let family_end = Key::after_prefix(&[start.family().0]);
     let end = match (end, &family_end) {
         (Some(end), Some(family_end)) => Some(end.min(family_end)),
         (end, family_end) => end.or(family_end.as_ref()),
     };
-    // An end before the start is an empty range, not a mistake worth a panic.
+    // An end before the start gives an empty range, where the map would panic.
     let end = end.map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(start).clone()));
     (Bound::Included(start.clone()), end)
 }
 
-/// The keys that start with `prefix`, family byte first; all of them without one.
+/// Returns the bounds of the keys that start with `prefix`, or of all keys for `None`.
 pub(crate) fn under(prefix: Option<Key>) -> Bounds {
     let after = prefix.as_ref().and_then(|prefix| Key::after_prefix(prefix.as_bytes()));
     (prefix.map_or(Bound::Unbounded, Bound::Included), after.map_or(Bound::Unbounded, Bound::Excluded))

@@ -1,4 +1,5 @@
-//! The store's own operations: put, append, delete, read, and the life of a session.
+//! Applies and validates the store's own operations: put, append, delete, get, and opening, updating and closing
+//! sessions.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -93,7 +94,7 @@ impl Entry<'_> {
         let mut keys: Vec<Key> = span.map(|(key, _)| key).take(most + 1).cloned().collect();
         let more = keys.len() > most;
         if let Some(left) = self.removable.as_mut().filter(|_| !is_former) {
-            // Nobody goes on with what a transaction leaves.
+            // No later entry continues a transaction's partial delete, so reject the whole transaction.
             *left = left.checked_sub(keys.len()).ok_or(Refusal::TooManyKeys(TRANSACTION_KEYS as u64))?;
         }
         keys.truncate(most);
@@ -103,7 +104,8 @@ impl Entry<'_> {
         Ok(Outcome::Deleted(DeleteOutcome { deleted: keys.len() as u64, more, previous: None }))
     }
 
-    /// Renewals go through at quota, too: a note is small, and a session that cannot speak is dead.
+    /// Applies a logged renewal. It ignores the quota, because it is small and a session that cannot renew would
+    /// expire.
     fn update_session(&mut self, update: UpdateSession) -> Result<Outcome, Refusal> {
         let UpdateSession { id, progress, note, meta } = update;
         bounded("progress", progress.unwrap_or(0).into(), 0..=100)?;
@@ -116,7 +118,7 @@ impl Entry<'_> {
             session.owner = self.who.clone();
         }
         session.generation += 1;
-        // Whoever speaks is alive; and moves, if what is said is new.
+        // Any renewal shows that the session is alive. Only new progress or a new note shows that it has not stalled.
         session.suspect = None;
         if progress.is_some_and(|_| progress != session.progress)
             || note.as_ref().is_some_and(|_| note != session.note)
@@ -140,7 +142,7 @@ impl Operation {
         }
     }
 
-    /// The one key that the operation names to write.
+    /// Returns the key that the operation writes, if it names exactly one.
     fn writes(&self, revision: Revision) -> Option<Key> {
         match self {
             Self::Put(put) => Some(put.key.clone()),
@@ -154,7 +156,7 @@ impl Operation {
     }
 }
 
-/// Refuse a list of operations that names one key to write twice. (The rule of etcd's transactions.)
+/// Rejects a list of operations that writes the same key twice, as etcd's transactions do.
 pub(crate) fn written_once(operations: &[Operation], revision: Revision) -> Result<(), Refusal> {
     let mut keys: Vec<Key> = operations.iter().filter_map(|operation| operation.writes(revision)).collect();
     keys.sort_unstable();
@@ -181,7 +183,7 @@ pub(crate) fn written_once(operations: &[Operation], revision: Revision) -> Resu
     }
 }
 
-/// The in-order key of an append.
+/// Returns the key that an append creates at `revision`.
 pub(crate) fn appended(directory: &Key, revision: Revision) -> Key {
     Key::new(directory.family(), &[directory.name(), format!("/{:020}", revision.0).as_bytes()].concat())
 }
@@ -206,13 +208,13 @@ fn check_family(key: &Key) -> Result<(), Refusal> {
     bounded("family", family.into(), kv.into()..=kv.into())
 }
 
-/// A key of the KV family with a name.
+/// Checks that a key is a plain key with a name of valid length.
 fn check_key(key: &Key) -> Result<(), Refusal> {
     check_family(key)?;
     bounded("key", key.name().len(), 1..=KEY_BYTES)
 }
 
-/// The same of a key that is not written. A client of etcd may have made it, of any length.
+/// Like [`check_key`], for a key that is read, compared or deleted. An etcd client may have created it with any length.
 pub(crate) fn check_named(key: &Key, level: Level) -> Result<(), Refusal> {
     if level >= Level::FIVE && key.name().len() > KEY_BYTES { check_family(key) } else { check_key(key) }
 }
@@ -246,7 +248,7 @@ pub(crate) fn check_session(open: &OpenSession) -> Result<(), Refusal> {
     bounded("meta", open.meta.len(), 0..=META_BYTES)
 }
 
-/// Refuse a number outside its bounds, naming the bound it missed.
+/// Rejects a number outside `bounds`. The rejection names the bound that was violated.
 pub(crate) fn bounded(what: &str, actual: usize, bounds: RangeInclusive<usize>) -> Result<(), Refusal> {
     if bounds.contains(&actual) {
         return Ok(());

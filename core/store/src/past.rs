@@ -1,7 +1,8 @@
-//! The keys as they were at a revision: what is there now and what was touched since, merged.
+//! Reads keys at a past revision by merging the current keys with the history.
 //!
-//! A key of then is either unchanged, so it is there now, or was touched since, so history knows what it was. Both lists
-//! are sorted: reading the past costs what is read and the touches in between, and copies nothing.
+//! A key that existed at that revision is either unchanged and still current, or was changed later, so that the history
+//! has its old record. Both sources are sorted. A read costs the keys it returns plus the events in between, and copies
+//! nothing.
 
 use std::cmp::Ordering;
 use std::collections::btree_map;
@@ -12,7 +13,7 @@ use crate::ids::{Key, Revision, SessionId};
 use crate::record::Record;
 use crate::store::State;
 
-/// Keys of a range at a revision, in order from both ends.
+/// A double-ended iterator over a range of keys at a past revision.
 pub(crate) struct Past<'a> {
     history: &'a History,
     now: btree_map::Range<'a, Key, Arc<Record>>,
@@ -79,7 +80,7 @@ impl DoubleEndedIterator for Past<'_> {
 }
 
 impl State {
-    /// A key as it was.
+    /// Returns a key's record at revision `at`.
     pub(crate) fn get_at(&self, key: &Key, at: Revision) -> Option<&Arc<Record>> {
         let current = self.keys.get(key);
         if current.is_some_and(|record| record.mod_revision <= at) {
@@ -91,7 +92,8 @@ impl State {
         }
     }
 
-    /// Keys under a prefix that were attached to a session: among those that still are, and those that left it since.
+    /// Returns the keys under `prefix` that were attached to a session at revision `at`. Each of them is either still
+    /// attached or was detached later.
     pub(crate) fn attached_at(&self, id: SessionId, prefix: &[u8], at: Revision) -> Vec<&Key> {
         let still = self.sessions.attached_under(id, prefix);
         let mut keys: Vec<&Key> =
@@ -103,7 +105,7 @@ impl State {
     }
 }
 
-/// One of two iterators: over the present, or over the past.
+/// Either of two iterators, typically one over the current state and one over a past revision.
 pub(crate) enum Either<N, T> {
     Now(N),
     Then(T),

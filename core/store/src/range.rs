@@ -1,4 +1,4 @@
-//! Reading ranges, now and at a past revision.
+//! Reads and counts key ranges, at the current revision or a past one.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::store::{HistoryError, Order, Page, Range, State};
 use crate::txn::View;
 
 impl State {
-    /// A revision that can be read.
+    /// Returns `at` if it is neither compacted nor in the future.
     pub(crate) fn readable(&self, at: Revision) -> Result<Revision, HistoryError> {
         if at < self.history.compacted() {
             Err(self.gone(at))
@@ -19,7 +19,7 @@ impl State {
         }
     }
 
-    /// Why a revision before the history cannot be read.
+    /// Returns the error for a revision that is older than the history.
     pub(crate) fn gone(&self, at: Revision) -> HistoryError {
         if self.epoch.follows(at) {
             HistoryError::Before(self.epoch)

@@ -1,7 +1,7 @@
-//! Ranges that contain a key, found without a look at those that do not.
+//! An interval tree that finds the watched ranges containing a key, without visiting all the others.
 //!
-//! A treap: ordered by where ranges start, balanced by a number drawn from each watcher's id, and every node knows the
-//! greatest end below it. So a look-up leaves out whatever ends before the key and whatever starts after it.
+//! It is a treap ordered by range start, with priorities derived from the watcher IDs. Each node stores the greatest
+//! end in its subtree, so a lookup skips the subtrees that end before the key or start after it.
 
 use crate::ids::Key;
 use crate::watch::WatcherId;
@@ -17,44 +17,44 @@ struct Node {
     start: Key,
     end: Key,
     id: WatcherId,
-    /// The greatest end of this node and of those below.
+    /// The greatest end in this node's subtree, including its own.
     last: Key,
     before: Tree,
     behind: Tree,
 }
 
 impl Ranges {
-    /// The keys from `start` to before `end`.
+    /// Inserts the range `start..end`.
     pub fn insert(&mut self, id: WatcherId, start: Key, end: Key) {
         let (before, behind) = split(self.root.take(), &start, id);
         let node = Node { last: end.clone(), start, end, id, before: None, behind: None };
         self.root = join(join(before, Some(Box::new(node))), behind);
     }
 
-    /// Forget a range that was inserted with this id and start.
+    /// Removes the range that was inserted with this ID and start.
     pub fn remove(&mut self, id: WatcherId, start: &Key) {
         let (before, rest) = split(self.root.take(), start, id);
         let (_, behind) = split(rest, start, WatcherId(id.0 + 1));
         self.root = join(before, behind);
     }
 
-    /// Call `found` for each range that contains the key. Answers how many were looked at.
+    /// Calls `found` for each range that contains the key. Returns the number of nodes visited.
     pub fn containing(&self, key: &Key, found: &mut dyn FnMut(WatcherId)) -> usize {
         containing(&self.root, key, found)
     }
 }
 
 impl Node {
-    /// What it is balanced by.
+    /// Returns the node's treap priority.
     fn rank(&self) -> u64 {
         let mixed = self.id.0.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         (mixed ^ (mixed >> 29)).wrapping_mul(0xBF58_476D_1CE4_E5B9)
     }
 
-    /// Have these below it.
+    /// Replaces the node's children and recomputes the greatest end.
     fn hang(&mut self, before: Tree, behind: Tree) {
         let below = before.iter().chain(&behind).map(|node| &node.last);
-        self.last = below.chain([&self.end]).max().expect("its own").clone();
+        self.last = below.chain([&self.end]).max().expect("the node has an end").clone();
         (self.before, self.behind) = (before, behind);
     }
 }
@@ -71,7 +71,7 @@ fn containing(tree: &Tree, key: &Key, found: &mut dyn FnMut(WatcherId)) -> usize
     looked_at
 }
 
-/// What is ordered before (start, id), and what is not.
+/// Splits a tree into the nodes that sort before `(start, id)` and the rest.
 fn split(tree: Tree, start: &Key, id: WatcherId) -> (Tree, Tree) {
     let Some(mut node) = tree else { return (None, None) };
     let (before, behind) = (node.before.take(), node.behind.take());
@@ -86,7 +86,7 @@ fn split(tree: Tree, start: &Key, id: WatcherId) -> (Tree, Tree) {
     }
 }
 
-/// One tree of two, all of the first before all of the second.
+/// Joins two trees. All nodes of `first` must sort before all nodes of `second`.
 fn join(first: Tree, second: Tree) -> Tree {
     match (first, second) {
         (None, tree) | (tree, None) => tree,
@@ -120,7 +120,7 @@ mod tests {
         (ids, looked_at)
     }
 
-    /// Ten thousand neighbours, and one that lies over all of them.
+    /// Uses ten thousand adjacent ranges, and one range that covers them all.
     #[test]
     fn neighbours_that_do_not_contain_a_key_are_not_looked_at() {
         let mut ranges = Ranges::default();

@@ -1,4 +1,4 @@
-//! What a key holds, and what happened to keys: records, events, changes.
+//! Defines records (the state of a key), events (a modification of one key) and changes (all events of a revision).
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub struct Record {
     pub value: Value,
     #[n(1)]
     pub content_type: ContentType,
-    /// Revision of the put that created the key; a delete ends that life.
+    /// The revision of the put that created the key. A put after a delete creates it again.
     #[n(2)]
     pub create_revision: Revision,
     /// Revision of the last change.
@@ -23,12 +23,12 @@ pub struct Record {
     /// Changes since creation, starting at 1.
     #[n(4)]
     pub version: u64,
-    /// The session whose end also ends this key.
+    /// The session that the key is attached to, and ends with.
     #[n(5)]
     pub session: Option<SessionId>,
 }
 
-/// Media type of a value, small because every key has one.
+/// The media type of a value. It is kept small because every key has one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub enum ContentType {
     /// `text/plain; charset=utf-8`
@@ -41,14 +41,14 @@ pub enum ContentType {
     /// `application/json`
     #[n(2)]
     Json,
-    /// Any other, as the writer gave it (at most 255 bytes, checked by the server). Boxed twice, because every key has a
-    /// content type and few have this one: a pointer is half of what a text is.
+    /// Any other type, as the writer gave it (at most 255 bytes, checked by the server). It is boxed twice because few
+    /// keys use it, and a thin pointer is half the size of a `Box<str>`.
     #[n(3)]
     Other(#[n(0)] Box<Box<str>>),
 }
 
 impl ContentType {
-    /// What it takes beside what each one takes.
+    /// Returns the length of a custom type's name, or 0 for a built-in type.
     pub(crate) fn name_bytes(&self) -> usize {
         if let Self::Other(name) = self { name.len() } else { 0 }
     }
@@ -58,21 +58,21 @@ impl ContentType {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Cause {
-    /// Somebody wrote, deleted, acquired, released.
+    /// A command wrote, deleted, acquired or released it.
     #[n(0)]
     Command,
-    /// The session the key belonged to ran out.
+    /// The key's session expired.
     #[n(1)]
     SessionExpired,
     /// The session the key belonged to was closed by its owner.
     #[n(2)]
     SessionClosed,
-    /// Taken from a session that lives, by somebody or something else: an operator broke the hold, say.
+    /// It was taken from a live session, for example because an operator broke the hold.
     #[n(3)]
     Broken,
 }
 
-/// One key's change within a revision. At most one event a key and revision.
+/// The modification of one key in one revision. There is at most one event per key and revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     pub key: Key,
@@ -83,19 +83,20 @@ pub struct Event {
     pub cause: Cause,
 }
 
-/// Everything one entry changed: the unit of watching, never split. Events are in key order of first touch.
+/// Everything that one entry changed. Watches never split it. Events are in the order in which their keys were first
+/// modified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     pub revision: Revision,
     /// Log time of the entry.
     pub time: Timestamp,
     pub events: Box<[Event]>,
-    /// Of the call that made it. Replicas may differ in this: it is in no row.
+    /// The trace context of the request. It is not stored in any row, so replicas may differ in it.
     pub trace: Option<Box<Trace>>,
 }
 
 impl Change {
-    /// What the change counts against the bounds of the history.
+    /// Returns the size of the change for the history limits.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.events.iter().map(crate::history::event_bytes).sum()

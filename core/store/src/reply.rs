@@ -1,4 +1,4 @@
-//! What applying a command answers: outcomes, and refusals, which are outcomes too: the same on every node.
+//! Defines the results of applying a command. Both outcomes and rejections are the same on every node.
 
 use std::fmt;
 
@@ -11,14 +11,14 @@ use crate::etcd::Transacted;
 use crate::ids::{Key, Revision, SessionId, Timestamp};
 use crate::record::Record;
 
-/// The answer to one entry. Encodable, because a forwarded write is answered over the peer connection and an
-/// idempotent retry from memory.
+/// The result of one entry. It is encodable because the reply to a forwarded write crosses the peer connection, and
+/// replies are stored for idempotent retries.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Reply {
     /// The store's revision after the entry (its own revision if it changed anything).
     #[n(0)]
     pub revision: Revision,
-    /// The idempotency key was known: this is the first call's reply and nothing was changed now.
+    /// Whether the idempotency key was already known. If so, this is the first call's reply and nothing has changed.
     #[n(1)]
     pub replayed: bool,
     #[n(2)]
@@ -31,7 +31,7 @@ impl Default for Reply {
     }
 }
 
-/// A success.
+/// The result of a successful command or operation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
     #[n(0)]
@@ -45,21 +45,21 @@ pub enum Outcome {
     /// A session was opened or updated.
     #[n(4)]
     Session(#[n(0)] SessionId),
-    /// A session was closed; what it held, most recent last (at most 1 000 names).
+    /// A session was closed. Lists up to 1,000 keys that it held, most recent last.
     #[n(5)]
     Closed(#[n(0)] Vec<Key>),
     #[n(6)]
     Transaction(#[n(0)] TransactionOutcome),
-    /// Sessions that the entry really ended.
+    /// The number of sessions that the entry expired.
     #[n(7)]
     Expired(#[n(0)] u64),
-    /// The compact revision now.
+    /// The new compact revision.
     #[n(8)]
     Compacted(#[n(0)] Revision),
     /// A recipe's outcome, in the program's encoding.
     #[n(9)]
     Program(#[n(0)] ByteVec),
-    /// Of a transaction of etcd.
+    /// The result of an etcd transaction.
     #[n(10)]
     Etcd(#[n(0)] Transacted),
 }
@@ -73,7 +73,7 @@ pub struct PutOutcome {
     /// The session the key belongs to now.
     #[n(2)]
     pub session: Option<SessionId>,
-    /// The replaced record, if asked for.
+    /// The replaced record, if it was requested.
     #[n(3)]
     pub previous: Option<Record>,
 }
@@ -82,25 +82,25 @@ pub struct PutOutcome {
 pub struct DeleteOutcome {
     #[n(0)]
     pub deleted: u64,
-    /// A range had more keys than one entry deletes: ask again.
+    /// Whether the range had more keys than one entry deletes. Repeat the command to delete the rest.
     #[n(1)]
     pub more: bool,
-    /// The deleted record, if asked for.
+    /// The deleted record, if it was requested.
     #[n(2)]
     pub previous: Option<Record>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct TransactionOutcome {
-    /// All conditions held: `then` ran. Otherwise `otherwise` ran.
+    /// `true` if all conditions were true and `then` ran, `false` if `otherwise` ran.
     #[n(0)]
     pub succeeded: bool,
-    /// One outcome an operation, in order.
+    /// One outcome per operation, in order.
     #[n(1)]
     pub results: Vec<Outcome>,
 }
 
-/// A deterministic no. Nothing was changed.
+/// A deterministic error of the state machine. The rejected command has changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Refusal {
     /// The bytes are not a command this version knows.
@@ -112,60 +112,61 @@ pub enum Refusal {
     /// The session never existed or has ended.
     #[n(2)]
     SessionExpired(#[n(0)] SessionId),
-    /// The proposed session id is taken.
+    /// The proposed session ID is already in use.
     #[n(3)]
     SessionExists(#[n(0)] SessionId),
     /// Two operations of one transaction write this key.
     #[n(4)]
     DuplicateKey(#[n(0)] Key),
-    /// More operations than allowed: the limit.
+    /// A transaction has more operations or conditions than this limit.
     #[n(5)]
     TooManyOperations(#[n(0)] u64),
-    /// A key, value or text over its limit, or a key outside the KV family: which, limit, actual.
+    /// A field is outside its bounds, or a key is not a plain key: the field's name, the limit and the actual value.
     #[n(6)]
     OutOfBounds(#[n(0)] Box<str>, #[n(1)] u64, #[n(2)] u64),
-    /// Live bytes and quota.
+    /// The write would exceed the quota: the live bytes and the quota.
     #[n(7)]
     QuotaExceeded(#[n(0)] u64, #[n(1)] u64),
-    /// The key was used for another call.
+    /// The idempotency key was already used for a different request.
     #[n(8)]
     IdempotencyKeyReused,
-    /// A guard or a plain condition used as a guard did not hold: its position.
+    /// The guard at this index is false.
     #[n(9)]
     GuardFailed(#[n(0)] u64),
-    /// The session holds as much as one session may.
+    /// The session already has the maximum number of keys and claims, which is the second field.
     #[n(10)]
     TooManyHolds(#[n(0)] SessionId, #[n(1)] u64),
-    /// A recipe's refusal, in the program's encoding.
+    /// A recipe's rejection, in the program's encoding.
     #[n(11)]
     Program(#[n(0)] ByteVec),
-    /// The idempotency key carries this time, and keys as new as this other one are forgotten.
+    /// The idempotency key may have been evicted: its embedded timestamp, and that of the newest evicted key.
     #[n(12)]
     IdempotencyKeyExpired(#[n(0)] Timestamp, #[n(1)] Timestamp),
-    /// The first call with the idempotency key was done at this revision; its reply is not kept any more.
+    /// The first call with this idempotency key was applied at this revision, but its reply is no longer stored.
     #[n(13)]
     ReplyForgotten(#[n(0)] Revision),
     /// One entry would remove more keys than this.
     #[n(14)]
     TooManyKeys(#[n(0)] u64),
-    /// The claim is over, or was never made.
+    /// The claim has ended, or was never made.
     #[n(15)]
     ClaimEnded,
-    /// It names a session, token or receipt of before this epoch.
+    /// The command names a session, fencing token or receipt from before this epoch.
     #[n(16)]
     EpochChanged(#[n(0)] Epoch),
-    /// A put that keeps something of a key that is not there.
+    /// A put asks to keep the value or lease of a key that does not exist.
     #[n(17)]
     NoKey(#[n(0)] Key),
-    /// It names a revision before this one, the oldest there is.
+    /// The requested revision is compacted. This is the oldest available one.
     #[n(18)]
     Compacted(#[n(0)] Revision),
-    /// It names a revision behind this one, the newest.
+    /// The requested revision is in the future. This is the current one.
     #[n(19)]
     FutureRevision(#[n(0)] Revision),
-    /// Its answer would have more bytes than this.
+    /// The response would be larger than this many bytes.
     #[n(20)]
     LongAnswer(#[n(0)] u64),
+    /// Access control rejected the command.
     #[n(21)]
     Denied(#[n(0)] Box<Denial>),
 }
@@ -188,18 +189,22 @@ impl fmt::Display for Refusal {
             Self::IdempotencyKeyReused => write!(f, "idempotency key reused for another call"),
             Self::GuardFailed(position) => write!(f, "guard failed position={position}"),
             Self::TooManyHolds(id, limit) => write!(f, "too many holds session={id} limit={limit}"),
-            Self::Program(_) => write!(f, "refused by a recipe"),
+            Self::Program(_) => write!(f, "rejected by a recipe"),
             Self::IdempotencyKeyExpired(Timestamp(carried), Timestamp(forgotten)) => {
                 write!(f, "idempotency key expired carried={carried}ms forgotten={forgotten}ms")
             }
-            Self::ReplyForgotten(revision) => write!(f, "done before, reply forgotten revision={revision}"),
+            Self::ReplyForgotten(revision) => {
+                write!(f, "already applied, but the reply is no longer stored revision={revision}")
+            }
             Self::NoKey(key) => write!(f, "no such key key={key:?}"),
-            Self::Compacted(oldest) => write!(f, "compacted oldest={oldest}"),
+            Self::Compacted(oldest) => write!(f, "revision is compacted oldest={oldest}"),
             Self::FutureRevision(newest) => write!(f, "future revision newest={newest}"),
-            Self::LongAnswer(limit) => write!(f, "answer too long limit={limit}"),
-            Self::Denied(denial) => write!(f, "denied why={denial:?}"),
+            Self::LongAnswer(limit) => write!(f, "response too large limit={limit}"),
+            Self::Denied(denial) => write!(f, "access denied why={denial:?}"),
             Self::ClaimEnded => write!(f, "claim ended"),
-            Self::EpochChanged(epoch) => write!(f, "of before a restore epoch={epoch}"),
+            Self::EpochChanged(epoch) => {
+                write!(f, "session, token or receipt is from before a restore epoch={epoch}")
+            }
             Self::TooManyKeys(limit) => write!(f, "too many keys to remove in one entry limit={limit}"),
         }
     }

@@ -1,7 +1,8 @@
-//! The beginning of an epoch: what is stored stays, and what was promised to somebody ends.
+//! Begins a new epoch after a restore. Stored data is kept, while sessions, holds and deliveries end.
 //!
-//! The restore command only prepares the state, so that initial members that each run it get the same rows. The epoch begins
-//! with the first command in the log of the new cluster, so no revision depends on when or how often the command was run.
+//! The restore command only prepares the state, so that initial members that each run it get the same rows. The epoch
+//! begins with the first command in the log of the new cluster, so no revision depends on when or how often the command
+//! was run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,13 +21,14 @@ use crate::session::{self, Session};
 use crate::store::{State, Store};
 use crate::txn::{Draft, Txn};
 
-/// What has ended with an epoch.
+/// A summary of the sessions that a restore ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ended {
     pub sessions: usize,
     /// Plain keys that were deleted with them.
     pub keys: usize,
-    /// Of those that had something of this family: for so long one of them may believe that it still has.
+    /// For each resource type, the longest TTL of an ended session that had something of that type. A client may
+    /// believe for this long that it still has it.
     pub longest_ttl: BTreeMap<Family, Millis>,
 }
 
@@ -48,8 +50,9 @@ impl Store {
         self.state.next_epoch()
     }
 
-    /// Make this the state of a new cluster, by the newest rules. Nothing else changes until [`crate::Action::BeginEpoch`], which
-    /// also applies `operations`. A source that had not begun its own epoch keeps its operations, after these.
+    /// Turns this into the state of a new cluster at the newest feature level. Nothing else changes until
+    /// [`crate::Action::BeginEpoch`], which also applies `operations`. If the source had not begun its own epoch, its
+    /// pending operations are kept and run after these.
     pub fn prepare_restore(
         &mut self,
         earliest: Epoch,
@@ -70,8 +73,8 @@ impl Store {
     }
 }
 
-/// Continue a restored state in a new epoch, without a history. Sessions are closed, and what was handed out comes back. Keys
-/// with a ttl of their own stay for that time.
+/// Continues a restored state in a new epoch, with an empty history. Sessions are closed, and recipes reclaim what they
+/// handed out. Plain keys with their own TTL stay for that TTL.
 pub(crate) fn begin_pending(state: &mut State, program: &dyn Program, epoch: Epoch) -> (Ended, Vec<Reply>) {
     let Some(Pending { operations, .. }) = state.lineage.pending.take() else {
         return (Ended::default(), Vec::new());
@@ -112,7 +115,8 @@ impl State {
     }
 }
 
-/// Give the keys of a private session to one that nobody knows. It ends by itself with its last key.
+/// Moves the keys of a private session to a new session whose ID no client knows. The old session ends automatically
+/// when it loses its last key.
 fn pass_on(txn: &mut Txn<'_>, from: &Session) {
     let view = txn.view();
     let drawn = |round| xxhash_rust::xxh3::xxh3_64_with_seed(&from.id.0.to_be_bytes(), round);

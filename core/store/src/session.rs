@@ -1,7 +1,8 @@
-//! Sessions: time-bound promises that keys and claims hang on.
+//! Defines sessions, which limit the lifetime of the keys and claims attached to them.
 //!
-//! A session is an ordinary key of [`crate::Family::SESSION`], so that watch, history, snapshot and checkpoint need
-//! nothing special. Its deadline is not here: renewals are not logged, only leaders count time (see the raft crate).
+//! A session is stored as an ordinary key of [`crate::ResourceType::SESSION`], so watches, history, snapshots and
+//! checkpoints need no special case. Its deadline is not stored: renewals are not logged, and only the leader tracks
+//! deadlines (see the Raft crate).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -27,10 +28,10 @@ pub struct Session {
     pub meta: Box<str>,
     #[n(4)]
     pub on_expire: OnExpire,
-    /// Who opened it.
+    /// The principal that opened the session, or that adopted it later.
     #[n(5)]
     pub owner: Principal,
-    /// Log time of the opening.
+    /// The log time at which the session was opened.
     #[n(6)]
     pub opened: Timestamp,
     /// Raised by each logged renewal (one that carries progress or metadata). An expiry that names an older
@@ -41,22 +42,22 @@ pub struct Session {
     pub progress: Option<u8>,
     #[n(9)]
     pub note: Option<Box<str>>,
-    /// Opened by `ttl=` on a claim: it lives only for that claim and ends with it.
+    /// Whether `ttl=` on a claim opened the session. It then exists only for that claim and ends with it.
     #[n(10)]
     pub private: bool,
-    /// For so long nobody is granted what it held when it expired.
+    /// How long after the session expires recipes wait before they grant what it held.
     #[n(11)]
     pub lock_delay: Option<Millis>,
-    /// It has stalled if its progress does not move for so long.
+    /// The session is marked as stalled if its progress does not change for this long.
     #[n(12)]
     pub stall_after: Option<Millis>,
-    /// Log time of the newest move of its progress, or of the opening; only kept with `stall_after`.
+    /// The log time of the last change in progress, or of the opening. Set only if `stall_after` is.
     #[n(13)]
     pub moved: Option<Timestamp>,
-    /// Since when it has stalled: alive but not moving.
+    /// When the session was marked as stalled: alive, but not making progress.
     #[n(14)]
     pub stalled: Option<Timestamp>,
-    /// Since when it has missed renewals for two thirds of its time.
+    /// When the session was marked as suspect: not renewed for two thirds of its TTL.
     #[n(15)]
     pub suspect: Option<Timestamp>,
 }
@@ -83,18 +84,18 @@ impl Session {
         }
     }
 
-    /// When it will have stalled, if nothing moves. Work that is done need not move.
+    /// Returns when the session will stall unless its progress changes. A session at 100% never stalls.
     pub(crate) fn stalls_at(&self) -> Option<Timestamp> {
         let at = self.moved?.after(self.stall_after?);
         (self.stalled.is_none() && self.progress != Some(DONE)).then_some(at)
     }
 
-    /// The value of its key.
+    /// Encodes the session as the value of its key.
     pub(crate) fn encode(&self) -> Value {
         minicbor::to_vec(self).expect("writing to memory cannot fail").into()
     }
 
-    /// The session in the record of a session key.
+    /// Decodes the value of a session key.
     ///
     /// # Errors
     /// If the value is not a session of this version.
@@ -109,26 +110,26 @@ pub fn key(id: SessionId) -> Key {
     Key::new(Family::SESSION, &id.0.to_be_bytes())
 }
 
-/// The session whose key it is.
+/// Returns the ID of the session that is stored under `key`, or `None` for any other key.
 #[must_use]
 pub fn id_of(key: &Key) -> Option<SessionId> {
     let id = (key.family() == Family::SESSION).then(|| key.name().try_into().ok())??;
     Some(SessionId(u64::from_be_bytes(id)))
 }
 
-/// Progress of work that is done.
+/// The progress value that means finished.
 const DONE: u8 = 100;
 
 static NOTHING: BTreeSet<Key> = BTreeSet::new();
 
-/// An index over the keys: who lives, and what is attached to whom. Says nothing that the keys do not say.
+/// An index of the live sessions and their attached keys. It is derived entirely from the keys.
 #[derive(Default)]
 pub(crate) struct Sessions {
     living: BTreeMap<SessionId, Arc<Session>>,
     attached: BTreeMap<SessionId, BTreeSet<Key>>,
-    /// Those that can stall, by when they will have.
+    /// The sessions that can stall, ordered by when they will.
     stalling: BTreeSet<(Timestamp, SessionId)>,
-    /// How many each user and token has.
+    /// The number of sessions that each user and token owns.
     owned: BTreeMap<Principal, u64>,
 }
 
@@ -141,7 +142,7 @@ impl Sessions {
         self.living.values()
     }
 
-    /// The living sessions with greater ids, in their order.
+    /// Returns the live sessions with IDs above `id`, in ID order.
     pub fn after(&self, id: SessionId) -> impl DoubleEndedIterator<Item = &Arc<Session>> + use<'_> {
         self.living.range((Bound::Excluded(id), Bound::Unbounded)).map(|(_, session)| session)
     }
@@ -160,7 +161,7 @@ impl Sessions {
         self.attached.get(&id).unwrap_or(&NOTHING)
     }
 
-    /// Keys attached to a session that start with `prefix` (family byte first; empty for all), in key order.
+    /// Returns a session's keys that start with `prefix` (resource type byte first; empty for all), in key order.
     pub fn attached_under(
         &self,
         id: SessionId,
@@ -169,7 +170,7 @@ impl Sessions {
         self.attached(id).range(mvcc::under(Key::from_bytes(prefix)))
     }
 
-    /// Follow a change of one key.
+    /// Updates the index after one key has changed.
     pub fn replaced(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
         let from = previous.and_then(|previous| previous.session);
         let to = record.and_then(|record| record.session);
@@ -188,7 +189,7 @@ impl Sessions {
         }
         if key.family() == Family::SESSION {
             let session =
-                |record: &Record| Session::decode(&record.value).expect("only the store writes them");
+                |record: &Record| Session::decode(&record.value).expect("a stored session must decode");
             if let Some(gone) = previous.map(session) {
                 if let Some(at) = gone.stalls_at() {
                     self.stalling.remove(&(at, gone.id));

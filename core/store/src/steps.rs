@@ -1,12 +1,12 @@
-//! Rows that were looked at, written, or passed over, counted a thread: what the curves of cost are made of.
+//! Counts the rows that each thread reads, writes or skips, so that tests can measure how an operation's cost grows.
 //!
-//! Only with the feature `steps`, which tests and examples turn on. Without it nothing is counted and nothing costs.
+//! Counting needs the `steps` feature, which tests and examples enable. Without it the counter is compiled out.
 
-/// Steps of this thread so far.
+/// The work that the current thread has done so far.
 #[cfg(feature = "steps")]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Steps {
-    /// Rows, watchers and places of an index.
+    /// The number of rows, watchers and index entries visited.
     pub rows: u64,
     /// Bytes of the values of those rows.
     pub bytes: u64,
@@ -14,7 +14,7 @@ pub struct Steps {
 
 #[cfg(feature = "steps")]
 mod counter {
-    #![allow(clippy::disallowed_types, reason = "it counts what is done, and nothing is done by it")]
+    #![allow(clippy::disallowed_types, reason = "the counter never affects the state")]
 
     use std::cell::Cell;
 
@@ -24,7 +24,7 @@ mod counter {
         static TAKEN: Cell<Steps> = const { Cell::new(Steps { rows: 0, bytes: 0 }) };
     }
 
-    /// The steps that this thread has taken.
+    /// Returns the totals for the current thread.
     #[must_use]
     pub fn taken() -> Steps {
         TAKEN.get()

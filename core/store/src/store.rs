@@ -1,4 +1,4 @@
-//! The state, and what can be read of it.
+//! Defines the in-memory state, and the methods of [`Store`] that read it.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::tombstones::Tombstones;
 use crate::trace::Trace;
 use crate::txn::View;
 
-/// Room for so many events is kept from entry to entry.
+/// The largest event buffer, in events, that is kept for reuse by the next entry.
 const SCRATCH_EVENTS: usize = 1_024;
 
 /// All replicated state, in memory.
@@ -31,16 +31,16 @@ pub struct State {
     pub(crate) revision: Revision,
     pub(crate) now: Timestamp,
     pub(crate) epoch: Epoch,
-    /// Of each restore, the revision that it was made from and the epoch that it began: nothing between is in this state.
+    /// For each restore, the revision that it restored and the epoch that it began. The revisions in between are lost.
     pub(crate) lost: Vec<(Revision, Epoch)>,
     /// See [`Store::incarnation`] and [`Store::incarnation_revision`].
     pub(crate) incarnation: Option<(Incarnation, Revision)>,
     pub(crate) lineage: Lineage,
     pub(crate) settings: Settings,
     pub(crate) level: Level,
-    /// The greatest fencing token ever given at level 2 and above.
+    /// The greatest fencing token issued at feature level 2 or above.
     pub(crate) token: Revision,
-    /// See [`Store::floor`].
+    /// See [`Store::etcd_compact_revision`].
     pub(crate) floor: Revision,
     pub(crate) keys: Keys,
     pub(crate) sessions: Sessions,
@@ -52,18 +52,18 @@ pub struct State {
     pub(crate) claims: Claims,
     pub(crate) unsaved: Unsaved,
     pub(crate) leases: Leases,
-    /// Bytes of the last write that the quota has refused. Only there for [`Store::is_full`], and in no row.
+    /// The size of the last write that the quota rejected. Used only by [`Store::is_full`], and not persisted.
     pub(crate) wanted: u64,
-    /// Where the events of an entry are gathered, only there to be reused.
+    /// A reusable buffer for the events of an entry.
     pub(crate) scratch: Vec<Event>,
-    /// Of the entry that is being applied, only there for its change.
+    /// The trace context of the entry that is being applied. It is only copied into the entry's change.
     pub(crate) trace: Option<Trace>,
     /// The token or password of the entry that is being applied, for [`crate::Txn::record_waiter`].
     pub(crate) basis: Option<Basis>,
 }
 
 impl State {
-    /// Set or remove one key with everything that is counted or indexed over keys; answers what it was.
+    /// Sets or removes one key, updates all totals and indexes, and returns the previous record.
     pub(crate) fn replace(&mut self, key: &Key, record: Option<&Arc<Record>>) -> Option<Arc<Record>> {
         let previous = self.keys.replace(key, record);
         self.sessions.replaced(key, previous.as_deref(), record.map(|record| &**record));
@@ -72,7 +72,7 @@ impl State {
         previous
     }
 
-    /// Write what is made of the present record of a key, with everything that is counted or indexed over keys.
+    /// Writes the record that `make` derives from the key's current one, and updates all totals and indexes.
     pub(crate) fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> Written {
         let written = self.keys.write(key, make);
         self.sessions.replaced(&written.key, written.previous.as_deref(), Some(&written.record));
@@ -81,7 +81,7 @@ impl State {
         written
     }
 
-    /// Make the next revision of what has been done to the keys.
+    /// Creates the next revision from `events`, which have already been applied to the keys.
     pub(crate) fn advance(&mut self, events: Box<[Event]>) {
         self.revision = self.revision.next();
         let trace = self.trace.map(Box::new);
@@ -90,7 +90,7 @@ impl State {
         self.history.push(change);
     }
 
-    /// Reuse what the events of an entry were gathered in, unless one entry has made it large.
+    /// Keeps the event buffer for reuse, unless a large entry has made it too big.
     pub(crate) fn keep_scratch(&mut self, events: Vec<Event>) {
         if events.capacity() <= SCRATCH_EVENTS {
             self.scratch = events;
@@ -108,17 +108,17 @@ pub struct Store {
     pub(crate) program: Box<dyn Program>,
 }
 
-/// A range of keys to read. Keys carry their family; a range never leaves one family.
+/// A range of keys to read. It never extends beyond the resource type of `start`.
 #[derive(Debug, Clone)]
 pub struct Range {
     /// First key, inclusive.
     pub start: Key,
-    /// End, exclusive; `None` is the end of the family of `start`.
+    /// The end, exclusive. `None` is the end of the resource type of `start`.
     pub end: Option<Key>,
     pub order: Order,
-    /// At most so many items.
+    /// The maximum number of items to return.
     pub limit: usize,
-    /// Read the past: a revision in `compact_revision` ..= revision. `None` is now.
+    /// The revision to read at, from the compact revision to the current one. `None` is the current one.
     pub at: Option<Revision>,
 }
 
@@ -128,43 +128,43 @@ pub enum Order {
     Descending,
 }
 
-/// Answer of a range read.
+/// The result of a range read.
 #[derive(Debug, Clone)]
 pub struct Page {
     pub items: Vec<(Key, Arc<Record>)>,
     /// More items follow beyond the limit.
     pub more: bool,
-    /// The revision the page shows.
+    /// The revision at which the page was read.
     pub revision: Revision,
 }
 
-/// The asked-for history is gone.
+/// The reason why a revision cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryError {
-    /// The oldest revision that can still be read is this one.
+    /// The revision is compacted. This is the oldest one that can still be read.
     Compacted(Revision),
-    /// The revision is of before this epoch.
+    /// The revision is from before the restore that began this epoch.
     Before(Epoch),
-    /// The revision has not happened here yet; this is the newest.
+    /// This node has not reached the revision yet. This is its current one.
     Future(Revision),
 }
 
 impl Store {
-    /// The empty store, at revision 0, with default settings. What a log is applied to from its beginning is of
-    /// [`Level::FIRST`].
+    /// Creates an empty store at revision 0 with default settings. To apply a log from its beginning, pass
+    /// [`FeatureLevel::FIRST`].
     #[must_use]
     pub fn new(program: Box<dyn Program>, level: Level) -> Self {
         Self { state: State { level, ..State::default() }, program }
     }
 
-    /// Whether an encoded operation of the program only gives something back: see [`Program::drains`].
+    /// Returns whether an encoded recipe operation only frees resources. See [`Program::drains`].
     #[must_use]
     pub fn program_drains(&self, operation: &[u8]) -> bool {
         self.program.drains(operation)
     }
 
-    /// When log time has something to do, by an [`crate::Action::Advance`]: a session stalls, the token of a waiter
-    /// expires, or the program wants it ([`Program::due`]).
+    /// Returns the log time at which the next [`crate::Action::Advance`] is needed: a session stalls, a waiter's token
+    /// expires, or a recipe's timer is due ([`Program::due`]).
     #[must_use]
     pub fn due(&self) -> Option<Timestamp> {
         let stall = self.state.sessions.next_stall().map(|(at, _)| at);
@@ -199,19 +199,19 @@ impl Store {
     pub fn epoch(&self) -> Epoch {
         self.state.epoch
     }
-    /// Identifies this bootstrap, restore or recovery of the cluster. `None` below level 7, and until the first leader has
-    /// committed one. It is not part of [`Self::hash`], because setting it does not change the revision.
+    /// Identifies this bootstrap, restore or recovery of the cluster. `None` below level 7, and until the first leader
+    /// has committed one. It is not part of [`Self::hash`], because setting it does not change the revision.
     #[must_use]
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.state.incarnation.map(|(id, _)| id)
     }
-    /// The revision at which the incarnation was set. An earlier state of this cluster without an incarnation, such as a
-    /// backup from before an upgrade, has at most this revision.
+    /// The revision at which the incarnation was set. An earlier state of this cluster without an incarnation, such as
+    /// a backup from before an upgrade, has at most this revision.
     #[must_use]
     pub fn incarnation_revision(&self) -> Option<Revision> {
         self.state.incarnation.map(|(_, revision)| revision)
     }
-    /// If a revision is one that a restore has lost: the last one before it that it has kept.
+    /// If a restore lost `revision`, returns the last revision that this restore kept.
     #[must_use]
     pub fn kept_before(&self, revision: Revision) -> Option<Revision> {
         let has_lost = |(kept, epoch): &&(Revision, Epoch)| *kept < revision && epoch.follows(revision);
@@ -222,7 +222,8 @@ impl Store {
     pub fn hash(&self) -> u128 {
         self.state.hash()
     }
-    /// By which rules the next entry is applied. Above [`Level::NEWEST`] this build must not apply any.
+    /// The feature level at which the next entry is applied. Above [`FeatureLevel::NEWEST`], this build must not apply
+    /// it.
     #[must_use]
     pub fn level(&self) -> Level {
         self.state.level
@@ -240,21 +241,21 @@ impl Store {
     pub fn live_bytes(&self) -> u64 {
         self.state.keys.live_bytes
     }
-    /// The same for each family that has any.
+    /// Bytes counted against the quota, for each resource type that has any.
     pub fn live_bytes_by_family(&self) -> impl Iterator<Item = (Family, u64)> {
         self.state.keys.families()
     }
-    /// Whether the quota has no room at all, or still none for the last write that it has refused.
+    /// Returns whether the quota is used up, or still has no space for the last write that it rejected.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.live_bytes().saturating_add(self.state.wanted.max(1)) > self.state.settings.quota_bytes
     }
-    /// Sizes for metrics and compaction duty: number of changes, their bytes, time of the oldest.
+    /// Returns the size of the history, for metrics and for the leader's compaction task.
     #[must_use]
     pub fn history(&self) -> HistorySize {
         self.state.history.size()
     }
-    /// Number of keys in the KV family.
+    /// Returns the number of plain keys.
     #[must_use]
     pub fn key_count(&self) -> usize {
         self.state.keys.kv_count
@@ -285,22 +286,22 @@ impl Store {
     pub fn count(&self, range: &Range) -> Result<usize, HistoryError> {
         self.state.count(range)
     }
-    /// Events of one key that history still has, newest first, with their revision and time. Costs a search in each
-    /// block of history that it passes: take no more than is needed.
+    /// Returns a key's events in the history, newest first, with their revision and time. Iterating costs one search
+    /// per history block, so take only as many as needed.
     pub fn key_history(&self, key: &Key) -> impl Iterator<Item = (Revision, Timestamp, &Event)> + use<'_> {
         self.state.history.events_of(key).map(|(change, event)| (change.revision, change.time, event))
     }
     /// The changes after a revision, oldest first, for a watch to resume.
     ///
     /// # Errors
-    /// If some of them are gone. `after` in the future is fine: nothing yet.
+    /// If some of them are compacted. An `after` in the future is valid and yields no changes.
     pub fn changes_after(&self, after: Revision) -> Result<impl Iterator<Item = &Arc<Change>>, HistoryError> {
         if after < self.compact_revision() {
             return Err(self.state.gone(after));
         }
         Ok(self.state.history.changes_after(after))
     }
-    /// Living sessions in id order; their number is known.
+    /// Returns the live sessions in ID order.
     #[must_use]
     pub fn sessions(&self) -> impl ExactSizeIterator<Item = &Arc<Session>> {
         self.state.sessions.iter()
@@ -309,19 +310,19 @@ impl Store {
     pub fn session(&self, id: SessionId) -> Option<&Arc<Session>> {
         self.state.sessions.get(id)
     }
-    /// How keys left a living session after a revision, as far as history tells, in the order of the keys: the newest
-    /// event of each that does not hang on the session now.
+    /// Returns the keys that were detached from a live session after revision `after` and are not attached to it now.
+    /// For each, in key order, it yields the newest such event that the history still has.
     pub fn left(&self, id: SessionId, after: Revision) -> impl Iterator<Item = (Revision, &Event)> {
         let gone = move |key: &Key| self.get(key).is_none_or(|record| record.session != Some(id));
         let left = self.state.history.left(id, &[], after);
         left.map(|(change, event)| (change.revision, event)).filter(move |(_, event)| gone(&event.key))
     }
-    /// Whether a command with this key would do nothing, because the key has been used.
+    /// Returns whether a command with this idempotency key would be skipped because the key was already used.
     #[must_use]
     pub fn remembers(&self, principal: &Principal, key: &Idempotency) -> bool {
         self.state.replies.answer(principal, key, &Action::Noop).is_some()
     }
-    /// What changed since the last call, for the checkpoint. The first call on a new store gives everything.
+    /// Returns what changed since the last call, for the checkpoint. The first call on a new store returns everything.
     pub fn take_delta(&mut self) -> Delta {
         self.state.take_delta()
     }
@@ -333,11 +334,11 @@ impl Store {
     }
 }
 
-/// How much history there is.
+/// The size of the history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HistorySize {
     pub changes: usize,
-    /// Bytes of keys and values, with a fixed overhead an event.
+    /// The bytes of keys and values, plus a fixed overhead per event.
     pub bytes: usize,
     pub oldest: Option<Timestamp>,
 }

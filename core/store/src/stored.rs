@@ -1,14 +1,14 @@
-//! Bytes of a key or a value: shared, or in place when they are few.
+//! Stores the bytes of a key or value inline if they are short, and in a shared allocation otherwise.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Most bytes that are stored in place: what fits beside their number into four words.
+/// The maximum number of inline bytes: what fits into four words together with the length.
 pub(crate) const IN_PLACE: usize = 30;
 
 #[derive(Clone)]
 pub(crate) enum Stored {
-    /// How many there are, and the bytes, filled up with zeros.
+    /// The length, and the bytes padded with zeros.
     InPlace(u8, [u8; IN_PLACE]),
     Shared(Arc<[u8]>),
 }
@@ -23,7 +23,7 @@ impl Stored {
         Self::InPlace(bytes.len().to_le_bytes()[0], stored)
     }
 
-    /// These bytes, and then those of `rest`, one behind the other.
+    /// Returns these bytes followed by all parts of `rest`.
     pub fn joined(&self, rest: &[&[u8]]) -> Self {
         let length = rest.iter().fold(self.as_bytes().len(), |length, part| length + part.len());
         match self {
@@ -54,7 +54,7 @@ impl Stored {
         }
     }
 
-    /// The bytes, to change them where they are.
+    /// Returns the bytes for modification in place. Shared bytes are copied first.
     pub fn make_mut(&mut self) -> &mut [u8] {
         match self {
             Self::InPlace(length, bytes) => &mut bytes[..usize::from(*length)],
@@ -84,11 +84,12 @@ impl PartialOrd for Stored {
 }
 
 impl Ord for Stored {
-    /// That of the bytes. Where both are in place no call is made to compare memory.
+    /// Compares bytewise. Two inline values are compared without a call to `memcmp`.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
-            // One that begins with the other differs from it in a byte that is not zero, or in its length alone.
+            // If one is a prefix of the other, the longer has a nonzero byte in the other's padding, or only the
+            // lengths differ.
             (Self::InPlace(length, bytes), Self::InPlace(other_length, other)) => {
                 for at in [0, 8, 16, IN_PLACE - 8] {
                     let (number, other) = (number(bytes, at), number(other, at));
@@ -103,7 +104,7 @@ impl Ord for Stored {
     }
 }
 
-/// Eight bytes as a number of the same order.
+/// Reads eight bytes as an integer that sorts in the same order.
 #[inline]
 fn number(bytes: &[u8; IN_PLACE], at: usize) -> u64 {
     bytes[at..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))

@@ -1,12 +1,12 @@
-//! A bounded record of the plain keys whose deletion has been compacted out of the history.
+//! Keeps a bounded record of the plain keys whose deletion has been compacted out of the history.
 //!
-//! A key that still exists shows its last change in `mod_revision`; a deleted key leaves nothing behind. Together, the live
-//! keys and the tombstones can prove that a range did not change during compacted revisions (see [`crate::gap`]).
+//! A key that still exists shows its last change in `mod_revision`; a deleted key leaves nothing behind. Together, the
+//! live keys and the tombstones let `GapCheck` prove that a range did not change during compacted revisions.
 //!
 //! When there are too many tombstones, the busiest groups of keys are each replaced by one tombstone for their common
-//! prefix. For example, 20,000 deleted keys `jobs/<id>` may become `jobs/0*` to `jobs/f*`, while `config/old` stays exact.
-//! A prefix tombstone only says that *some* key under it was deleted, so it can cause a needless `compacted` error but
-//! never a missed event.
+//! prefix. For example, 20,000 deleted keys `jobs/<id>` may become `jobs/0*` to `jobs/f*`, while `config/old` stays
+//! exact. A prefix tombstone only says that *some* key under it was deleted, so it can cause a needless `compacted`
+//! error but never a missed event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -20,7 +20,8 @@ use crate::record::Change;
 const CAPACITY: usize = 16_384;
 /// A longer key is recorded as a prefix of this many bytes. This also bounds the recursion of [`merge`].
 const KEY_BYTES: usize = 256;
-/// The first byte of a tombstone's row in the table of changes. The key of a chunk is a revision, which never starts with it.
+/// The first byte of a tombstone's row in the table of changes. The key of a chunk is a revision, which never starts
+/// with it.
 const ROW_TAG: u8 = 0xff;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -119,8 +120,8 @@ type Entry = (Key, Tombstone);
 /// Reduces sorted tombstones to at most `budget`, which is at least 1. Calls `emit` with each group, and with its
 /// replacement if it is merged.
 ///
-/// The budget is divided evenly among the branches after the common prefix, and what a small branch does not need goes to
-/// the larger ones. So one busy prefix does not cost the other prefixes their precision.
+/// The budget is divided evenly among the branches after the common prefix, and what a small branch does not need goes
+/// to the larger ones. So one busy prefix does not cost the other prefixes their precision.
 fn merge(group: &[Entry], budget: usize, emit: &mut dyn FnMut(&[Entry], Option<Entry>)) {
     if group.len() <= budget {
         return emit(group, None);
@@ -143,5 +144,5 @@ fn merge(group: &[Entry], budget: usize, emit: &mut dyn FnMut(&[Entry], Option<E
 }
 
 fn truncated(key: &Key, bytes: usize) -> Key {
-    Key::from_bytes(&key.as_bytes()[..bytes]).expect("all keys share their family byte")
+    Key::from_bytes(&key.as_bytes()[..bytes]).expect("all keys share their resource type byte")
 }

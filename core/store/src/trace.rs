@@ -1,28 +1,29 @@
-//! The trace of the call that an entry is from: carried from the log to the change in memory, and no part of the state.
+//! Carries the trace context of a request from its log entry to the change in memory (ADR 0026).
 //!
-//! It stands behind the command, where builds that do not know it never look. No rule reads it, and it is in no row and no
-//! hash: a change that was loaded from rows has none (ADR 0026).
+//! The context follows the encoded command, where older versions ignore it. It is not part of the state: no rule reads
+//! it, and it is in no row or hash. A change that was loaded from a checkpoint has none.
 
 /// Trace id, span id and flags of W3C Trace Context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Trace(pub [u8; 25]);
 
-/// How CBOR begins a string of 25 bytes.
+/// The CBOR header of a byte string of length 25.
 const HEAD: [u8; 2] = [0x58, 25];
 
 impl Trace {
-    /// Put it behind an encoded command.
+    /// Appends the trace context to an encoded command.
     pub fn append_to(self, command: &mut Vec<u8>) {
         command.extend_from_slice(&HEAD);
         command.extend_from_slice(&self.0);
     }
 
-    /// The trace that is behind a command, from what is left when that has been read.
+    /// Reads the trace context from the bytes that remain after a command has been decoded.
     pub(crate) fn read(rest: &[u8]) -> Option<Self> {
         rest.strip_prefix(&HEAD)?.first_chunk().copied().map(Self)
     }
 
-    /// Whether an entry ends as one does whose trace is recorded. The command is not read, and its own end may look like that.
+    /// Returns whether an entry appears to end with a sampled trace context. The command is not decoded, so its own
+    /// last bytes can cause a false positive.
     #[must_use]
     pub fn seems_sampled(entry: &[u8]) -> bool {
         let end = entry.last_chunk::<27>().and_then(|end| Self::read(end));

@@ -1,4 +1,4 @@
-//! The transaction a command or recipe works in, and the view a reader gets.
+//! Defines [`Txn`], through which commands and recipes write, and [`View`], through which everything reads.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -21,11 +21,11 @@ use crate::session::{self, Session};
 use crate::steps::step;
 use crate::store::{HistoryError, State};
 
-/// A consistent read of the state, as it is or as it was.
+/// A consistent read-only view of the state, at the current revision or a past one.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     state: &'a State,
-    /// A revision of the past; `None` is now.
+    /// A past revision, or `None` for the current one.
     at: Option<Revision>,
 }
 
@@ -51,24 +51,23 @@ impl<'a> View<'a> {
     pub(crate) fn level(self) -> Level {
         self.state.level
     }
-    /// Whether somebody has a right now.
+    /// Returns whether a principal currently has a permission.
     #[must_use]
     pub fn may(self, who: &Principal, need: &Need) -> bool {
         self.state.policy.rights(who, self.state.now).is_some_and(|rights| rights.allow(need))
     }
-    /// Refuse a session of an epoch before this one.
+    /// Rejects a session ID from an earlier epoch.
     ///
     /// # Errors
     /// [`Refusal::EpochChanged`].
     pub fn check_epoch(self, id: SessionId) -> Result<(), Refusal> {
-        // A node that has no state yet draws ids as if there had been no restore.
+        // A node that has no state yet generates IDs as if there had been no restore.
         if self.epoch().may_have(id) || self.state.sessions.get(id).is_some() {
             return Ok(());
         }
         Err(Refusal::EpochChanged(self.epoch()))
     }
-    /// Log time: in the past, that of the entry that made the revision (of the one after it, where only that is
-    /// known).
+    /// Returns the log time. In a past view it is that of the view's revision, or of the next if that is compacted.
     #[must_use]
     pub fn now(self) -> Timestamp {
         let Some(at) = self.at else { return self.state.now };
@@ -83,7 +82,7 @@ impl<'a> View<'a> {
             Some(at) => self.state.get_at(key, at),
         }
     }
-    /// Keys of a family whose name starts with `prefix`, in order.
+    /// Returns the keys of a resource type whose name starts with `prefix`, in order.
     #[must_use]
     pub fn scan(
         self,
@@ -97,7 +96,7 @@ impl<'a> View<'a> {
     pub fn under(self, prefix: Key) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
         self.range(mvcc::under(Some(prefix)))
     }
-    /// The same from the first on, for the sake of a few: the end of the range is not looked for.
+    /// Like [`Self::with_prefix`], but forward only. Cheaper for a few keys, as it does not search for the range's end.
     pub fn front(self, prefix: Key) -> impl Iterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
         match self.at {
             None => {
@@ -106,12 +105,12 @@ impl<'a> View<'a> {
             Some(_) => Either::Then(self.under(prefix)),
         }
     }
-    /// Keys from `start` (family byte included) to the end of its family, in order.
+    /// Returns the keys from `start` to the end of its resource type, in order.
     #[must_use]
     pub fn seek(self, start: &Key) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
         self.span(start, None)
     }
-    /// Keys from `start` to before `end`, never leaving the family of `start`, in order.
+    /// Returns the keys in `start..end`, clipped to the resource type of `start`, in order.
     #[must_use]
     pub fn span(
         self,
@@ -139,7 +138,7 @@ impl<'a> View<'a> {
             Some(_) => self.get(&session::key(id)).map(stored_session),
         }
     }
-    /// Living sessions with ids above `after`, in order of their ids.
+    /// Returns the live sessions with IDs above `after`, in ID order.
     #[must_use]
     pub fn sessions(
         self,
@@ -153,7 +152,7 @@ impl<'a> View<'a> {
         }
         .inspect(|_| step(0))
     }
-    /// Keys attached to a session, all families, in key order.
+    /// Returns the keys of all resource types that are attached to a session, in key order.
     #[must_use]
     pub fn attached(self, id: SessionId) -> impl DoubleEndedIterator<Item = &'a Key> + use<'a> {
         match self.at {
@@ -162,7 +161,7 @@ impl<'a> View<'a> {
         }
         .inspect(|_| step(0))
     }
-    /// Keys attached to a session that start with `prefix`, family byte first, in key order.
+    /// Returns a session's keys that start with `prefix`, which includes the resource type byte, in key order.
     #[must_use]
     pub fn attached_under(
         self,
@@ -178,34 +177,34 @@ impl<'a> View<'a> {
 }
 
 fn stored_session<'a>(record: &Arc<Record>) -> Cow<'a, Arc<Session>> {
-    Cow::Owned(Arc::new(Session::decode(&record.value).expect("only the store writes them")))
+    Cow::Owned(Arc::new(Session::decode(&record.value).expect("a stored session must decode")))
 }
 
-/// The changes of one entry while it is being applied. Refused: nothing happened.
+/// The changes of one entry while it is being applied. If the entry is rejected, they are rolled back.
 ///
-/// Writes go straight into the state and leave an event that says how to take them back.
+/// Writes go directly into the state. Each leaves an event with the previous record, which is used to undo it.
 pub struct Txn<'a> {
     pub(crate) state: &'a mut State,
     pub(crate) who: &'a Principal,
-    /// In order of first touch; one an entry and key. One without either record is a key that came and went.
+    /// One event per key, in the order of first modification. One without records is a key created and deleted again.
     events: Vec<Event>,
     /// Positions of the first `index.len()` events, once there are many.
     index: BTreeMap<Key, usize>,
-    /// Sessions that lost their last key, and private ones just opened: perhaps to be closed at the end.
+    /// Sessions that lost their last key, and new private ones. Commit closes those that are private and empty.
     emptied: Vec<SessionId>,
-    /// Given out by [`Txn::number`].
+    /// The next value of [`Txn::next_sequence`].
     numbers: u32,
     /// The greatest fencing token before this entry.
     token_before: Revision,
     /// See [`Txn::cost`].
     cost: usize,
-    /// It takes a revision even if all that it wrote came and went.
+    /// Whether the response names the new revision, so that the entry must create it even if its writes cancel out.
     pub(crate) has_told_revision: bool,
 }
 
-/// So many bytes of values cost as much as a key.
+/// This many bytes of values add as much to the cost as one key.
 const BYTES_A_KEY: usize = 8 * 1024;
-/// So many events are searched one by one.
+/// Up to this many events are searched linearly, without the index.
 const FEW_EVENTS: usize = 16;
 
 impl<'a> Txn<'a> {
@@ -235,13 +234,13 @@ impl<'a> Txn<'a> {
     pub fn revision(&self) -> Revision {
         self.state.revision.next()
     }
-    /// By which rules this entry is applied.
+    /// The feature level at which this entry is applied.
     #[must_use]
     pub fn level(&self) -> Level {
         if crate::Flaw::RuleOfAnotherLevel.is_on() { Level::NEWEST } else { self.state.level }
     }
-    /// A fencing token that nobody has had: greater than every one before it, in all recipes. It is the revision of the
-    /// entry, unless one before it gave out more tokens than it took revisions.
+    /// Issues a fencing token that is greater than all earlier ones, across all recipes. It equals the entry's
+    /// revision, unless more tokens than revisions have been issued recently.
     pub fn token(&mut self) -> Revision {
         let revision = self.revision();
         if self.state.level < Level::TWO || Flaw::TokenGivenTwice.is_on() {
@@ -250,18 +249,18 @@ impl<'a> Txn<'a> {
         self.state.token = self.state.token.next().max(revision);
         self.state.token
     }
-    /// Whether a token was given out by this entry.
+    /// Returns whether this entry issued the fencing token.
     #[must_use]
     pub fn is_new(&self, token: Revision) -> bool {
         token > self.token_before && token > self.state.revision
     }
-    /// 0, 1, 2 and so on within this entry: with its revision, the name of something that is like nothing else.
+    /// Returns 0, 1, 2 and so on within this entry. Together with the revision, the number is a unique ID.
     pub fn number(&mut self) -> u32 {
         self.numbers += 1;
         self.numbers - 1
     }
-    /// What this entry has cost so far: the keys it changed, and their values by length. A program that has much to do
-    /// ends an entry by that, and goes on in another.
+    /// Returns the entry's cost so far: the keys that it changed, weighted by the size of their values. A recipe with
+    /// a lot of work uses this to decide when to stop and continue in another entry.
     #[must_use]
     pub fn cost(&self) -> usize {
         self.cost
@@ -275,16 +274,15 @@ impl<'a> Txn<'a> {
     pub fn get(&self, key: &Key) -> Option<&Arc<Record>> {
         self.state.keys.get(key)
     }
-    /// Write a key of any family. Attaching to a session that is not alive is the caller's mistake: resolve with
-    /// [`Txn::attach`] first.
+    /// Writes a key of any resource type. `session` must be alive, so resolve it with [`Txn::attach`] first.
     pub fn put(&mut self, key: Key, value: Value, content_type: ContentType, session: Option<SessionId>) {
         self.write(key, Draft { value, content_type, session }, Cause::Command);
     }
-    /// Delete a key; true if it existed.
+    /// Deletes a key, and returns whether it existed.
     pub fn delete(&mut self, key: &Key, cause: Cause) -> bool {
         self.take(key, cause).is_some()
     }
-    /// Delete a key; answers what it was.
+    /// Deletes a key, and returns its previous record.
     pub fn take(&mut self, key: &Key, cause: Cause) -> Option<Arc<Record>> {
         let previous = self.state.replace(key, None)?;
         self.left(previous.session, None);
@@ -292,7 +290,7 @@ impl<'a> Txn<'a> {
         self.forget_waiter(key);
         Some(previous)
     }
-    /// Resolve a request's choice of session to a living session (`None` for no session); opens private ones.
+    /// Resolves a request's choice of session to a live session or `None`. Opens a private session if requested.
     ///
     /// # Errors
     /// [`Refusal::SessionExpired`], [`Refusal::TooManyHolds`], [`Refusal::SessionExists`], and those of
@@ -316,7 +314,7 @@ impl<'a> Txn<'a> {
             }
             Attach::Private(open) => {
                 let id = self.open(open, true)?;
-                // If nothing comes to hang on it, it goes again.
+                // Commit closes the session again if nothing was attached to it.
                 self.emptied.push(id);
                 Ok(Some(id))
             }
@@ -329,8 +327,8 @@ impl<'a> Txn<'a> {
     pub fn open_session(&mut self, open: &OpenSession) -> Result<SessionId, Refusal> {
         self.open(open, false)
     }
-    /// Refuse growth at quota. Recipes call it before they add a claim or an item, never before they release one.
-    /// `bytes` is the whole growth, with [`crate::limits::KEY_OVERHEAD`] for each new key.
+    /// Rejects growth beyond the quota or a role's byte limit. Recipes call it before they add a claim or an item,
+    /// never before a release. `bytes` is the total growth, including [`crate::limits::KEY_OVERHEAD`] per new key.
     ///
     /// # Errors
     /// [`Refusal::QuotaExceeded`].
@@ -342,15 +340,15 @@ impl<'a> Txn<'a> {
         if bytes == 0 { Ok(()) } else { Ok(self.state.policy.make_room(self.who, bytes as u64)?) }
     }
 
-    /// Refuse a session to whoever has as many as its roles allow.
+    /// Rejects a new session if the caller already has as many as its roles allow.
     pub(crate) fn check_sessions(&self) -> Result<(), Refusal> {
         let most = self.state.policy.rights(self.who, self.now()).and_then(|rights| rights.limits.sessions);
         let reached = most.filter(|most| self.state.sessions.of(self.who) >= *most);
         reached.map_or(Ok(()), |most| Err(Denial::Limit("sessions".into(), most).into()))
     }
 
-    /// Refuse what goes far beyond the quota. For what is needed to give something back: a session to receive with, a
-    /// place in a line of receivers.
+    /// Like [`Self::check_quota`], but allows a reserve beyond the quota. Use it for what a client needs in order to
+    /// free space, such as a session or a position in a wait queue of receivers.
     ///
     /// # Errors
     /// [`Refusal::QuotaExceeded`].
@@ -363,7 +361,7 @@ impl<'a> Txn<'a> {
         Ok(())
     }
 
-    /// A key with its present record, sharing the bytes of the stored key if there is one.
+    /// Returns a key with its current record. If the key exists, the returned key shares the stored one's bytes.
     pub(crate) fn stored(&self, key: Key) -> (Key, Option<Arc<Record>>) {
         match self.state.keys.stored(&key) {
             Some((stored, record)) => (stored.clone(), Some(record.clone())),
@@ -371,7 +369,7 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// Write a key; answers its new version.
+    /// Writes a key, and returns its new version.
     pub(crate) fn write(&mut self, key: Key, draft: Draft, cause: Cause) -> u64 {
         let revision = self.revision();
         let Draft { value, content_type, session } = draft;
@@ -379,7 +377,7 @@ impl<'a> Txn<'a> {
             let revision = if current.is_some_and(is_lease) { Revision(0) } else { revision };
             let (create_revision, version) = match current {
                 None => (revision, 1),
-                // Twice in one entry is one change.
+                // Two writes in one entry count as one version.
                 Some(current) if current.mod_revision == revision => {
                     (current.create_revision, current.version)
                 }
@@ -393,7 +391,7 @@ impl<'a> Txn<'a> {
         version
     }
 
-    /// Write a key that is not there, with the revisions that its record has.
+    /// Inserts a new key, keeping the revisions in `record` as they are.
     pub(crate) fn insert(&mut self, key: Key, record: Arc<Record>) {
         self.state.replace(&key, Some(&record));
         self.record(key, None, Some(record), Cause::Command);
@@ -407,13 +405,13 @@ impl<'a> Txn<'a> {
         self.check_sessions()?;
         let key = session::key(open.id);
         let value = Session::opened(open, self.who.clone(), self.now(), private).encode();
-        // What hangs on it asks for room of its own.
+        // Keys that are attached to the session are checked against the quota separately.
         self.make_room_to_drain(usize::try_from(mvcc::size(&key, value.len())).unwrap_or(usize::MAX))?;
         self.put(key, value, ContentType::Binary, None);
         Ok(open.id)
     }
 
-    /// A key went from one session to another (or none).
+    /// Notes that a key moved from one session to another, or to none.
     fn left(&mut self, from: Option<SessionId>, to: Option<SessionId>) {
         if let Some(id) = from
             && from != to
@@ -423,7 +421,7 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// Note what was done to a key, in one event a key: the first previous record and the last new one.
+    /// Records a write. Writes to the same key merge into one event, with the first previous and the last new record.
     fn record(&mut self, key: Key, previous: Option<Arc<Record>>, record: Option<Arc<Record>>, cause: Cause) {
         let revision = self.revision();
         let bytes = |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.value.len());
@@ -452,7 +450,7 @@ impl<'a> Txn<'a> {
         self.index.get(key).copied()
     }
 
-    /// Make the changes a revision, if there are any.
+    /// Commits the changes as a new revision, if there are any.
     pub(crate) fn commit(mut self) {
         for id in std::mem::take(&mut self.emptied) {
             let ends = self.state.sessions.get(id).is_some_and(|session| session.private);
@@ -465,13 +463,13 @@ impl<'a> Txn<'a> {
             (event.record.is_some() || event.previous.is_some()) && !state.leases.takes(event)
         });
         if !events.is_empty() || has_told_revision {
-            // Exactly as large as it must be, for it stays.
+            // The history retains the events, so allocate exactly the space that they need.
             state.advance(events.drain(..).collect());
         }
         state.keep_scratch(events);
     }
 
-    /// Take everything back.
+    /// Undoes all writes of this entry.
     pub(crate) fn roll_back(self) {
         let Self { state, mut events, token_before, .. } = self;
         state.token = token_before;
@@ -482,7 +480,7 @@ impl<'a> Txn<'a> {
     }
 }
 
-/// What to write to a key.
+/// The contents of a write, before it has revisions and a version.
 pub(crate) struct Draft {
     pub value: Value,
     pub content_type: ContentType,

@@ -1,4 +1,4 @@
-//! ⑥ Which watchers a change concerns: an index from keys to watchers that does not grow with the others.
+//! Finds the watchers that a change affects, using an index whose lookup cost does not grow with unrelated watchers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use crate::record::{Change, Event, Record};
 use crate::session;
 use crate::steps::step;
 
-/// Keys somebody watches. Keys carry their family byte.
+/// The keys that a watcher is interested in. Keys include their resource type byte.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Selection {
-    /// Everything, all families.
+    /// All keys of all resource types.
     All,
     /// One key.
     Key(Key),
-    /// Keys that start with these bytes (family byte first; a lone family byte selects the family).
+    /// Keys that start with these bytes. A resource type byte alone selects the whole type.
     Prefix(Vec<u8>),
     /// Keys in [start, end).
     Range(Key, Key),
-    /// A session, and whatever comes to hang on it, hangs on it, or leaves it.
+    /// A session, and every key that is attached to it, changes while attached, or is detached from it.
     Session(SessionId),
 }
 
@@ -36,7 +36,7 @@ impl Selection {
         }
     }
 
-    /// Whether it selects what happened.
+    /// Returns whether the selection includes the event.
     #[must_use]
     pub fn concerns(&self, event: &Event) -> bool {
         match self {
@@ -46,7 +46,8 @@ impl Selection {
     }
 }
 
-/// Watchers by what they watch. `matching` costs the key's length, not the number of watchers that do not match.
+/// An index of watchers by selection. The cost of `matching` depends on the key's length, and not on the number of
+/// watchers that do not match.
 #[derive(Default)]
 pub struct Watchers {
     next: u64,
@@ -54,7 +55,7 @@ pub struct Watchers {
     all: BTreeSet<WatcherId>,
     keys: BTreeMap<Key, BTreeSet<WatcherId>>,
     prefixes: BTreeMap<Vec<u8>, BTreeSet<WatcherId>>,
-    /// Lengths of the prefixes, with how many prefixes have each: what to cut from a key to look it up.
+    /// The number of watched prefixes of each length. A lookup truncates the key to each of these lengths.
     lengths: BTreeMap<usize, usize>,
     ranges: Ranges,
     sessions: BTreeMap<SessionId, BTreeSet<WatcherId>>,
@@ -93,7 +94,7 @@ impl Watchers {
         id
     }
 
-    /// Forget a watcher; one that is unknown or already gone is fine.
+    /// Removes a watcher. An unknown ID is ignored.
     pub fn remove(&mut self, id: WatcherId) {
         match self.selections.remove(&id) {
             None => {}
@@ -122,7 +123,7 @@ impl Watchers {
         }
     }
 
-    /// Call `found` once for each watcher that at least one event of the change concerns.
+    /// Calls `found` once for each watcher that matches at least one event of the change.
     pub fn matching(&self, change: &Change, found: &mut dyn FnMut(WatcherId)) {
         let found = &mut |id| {
             step(0);
@@ -130,7 +131,7 @@ impl Watchers {
         };
         self.all.iter().for_each(|id| found(*id));
         if let [event] = &*change.events {
-            // A watcher selects one thing, so one event finds it once.
+            // A watcher has one selection, so a single event cannot match it twice.
             self.of_event(event, found);
             return;
         }
@@ -144,7 +145,7 @@ impl Watchers {
         }
     }
 
-    /// Call `found` for each watcher of just this session.
+    /// Calls `found` for each watcher of exactly this session or its key.
     pub fn of_session(&self, id: SessionId, found: &mut dyn FnMut(WatcherId)) {
         let lists = [self.sessions.get(&id), self.keys.get(&session::key(id))];
         lists.into_iter().flatten().flatten().for_each(|id| found(*id));
@@ -183,7 +184,8 @@ impl Watchers {
     }
 }
 
-/// The sessions an event concerns, each once: the one it is about, the one the key left, the one it came to.
+/// Returns the distinct sessions that an event affects: the one stored under its key, and the key's old and new
+/// session.
 fn sessions_of(event: &Event) -> impl Iterator<Item = SessionId> {
     let session = |record: &Option<Arc<Record>>| record.as_ref().and_then(|record| record.session);
     let (about, from, to) = (session::id_of(&event.key), session(&event.previous), session(&event.record));
@@ -192,7 +194,7 @@ fn sessions_of(event: &Event) -> impl Iterator<Item = SessionId> {
     [about, from, to].into_iter().flatten()
 }
 
-/// Take a watcher off a list; true if the list is gone with it.
+/// Removes a watcher from a list. Returns `true` if the list became empty and was removed.
 fn drop_from<K: Ord>(lists: &mut BTreeMap<K, BTreeSet<WatcherId>>, key: &K, id: WatcherId) -> bool {
     let Some(watchers) = lists.get_mut(key) else { return false };
     watchers.remove(&id);

@@ -1,4 +1,4 @@
-//! Names of key and signature algorithms, for messages about the ones that are not supported.
+//! Names key and signature algorithms, for error messages about unsupported ones.
 
 use rustls::pki_types::alg_id;
 

@@ -1,4 +1,4 @@
-//! The ECDSA variants that ring lacks: SHA-512 on any curve, and the curve P-521 (ADR 0007).
+//! Adds the ECDSA variants that ring lacks: SHA-512 on any curve, and the curve P-521 (ADR 0007).
 //!
 //! The arithmetic is that of the `p256`, `p384` and `p521` crates. Every variant that ring supports stays with ring.
 
@@ -34,8 +34,8 @@ enum Hash {
 #[derive(Debug)]
 struct Ecdsa(Curve, Hash);
 
-/// Each with the TLS scheme that it serves. TLS 1.3 uses only the first algorithm of a scheme; in TLS 1.2 a scheme fixes the hash
-/// but not the curve.
+/// The added algorithms, each with its TLS signature scheme. TLS 1.3 uses only the first algorithm of a scheme. In
+/// TLS 1.2, a scheme fixes the hash but not the curve.
 static ADDED: [(SignatureScheme, Ecdsa); 5] = [
     (SignatureScheme::ECDSA_NISTP521_SHA512, Ecdsa(Curve::P521, Hash::Sha512)),
     (SignatureScheme::ECDSA_NISTP521_SHA512, Ecdsa(Curve::P384, Hash::Sha512)),
@@ -104,7 +104,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
 pub(crate) struct P521Key(Arc<p521::ecdsa::SigningKey>);
 
 impl P521Key {
-    /// `None` if it is another kind of key.
+    /// Loads a P-521 key. Returns `None` for any other kind of key.
     pub(crate) fn load(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
         let key = p521::SecretKey::from_der(key.secret_der()).ok()?;
         Some(Arc::new(Self(Arc::new(key.into()))))

@@ -1,4 +1,4 @@
-//! A certificate with its chain and its key: what one side shows to the other.
+//! Loads the certificate chain and private key that one side of a connection presents to the other.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,18 +10,18 @@ use crate::ecdsa::P521Key;
 use crate::{Facts, Role, TlsError, pem, provider, unusable};
 
 const KINDS: &str =
-    "keys are RSA of 2048 to 4096 bits, ECDSA on P-256, P-384 or P-521, or Ed25519, and this is none of them";
-const VERSION_1: &str = "it is of version 1, which names no host: sign it again, giving `openssl x509 -req` an -extfile with the line subjectAltName=DNS:HOST";
+    "unsupported key type; use RSA with 2048 to 4096 bits, ECDSA on P-256, P-384 or P-521, or Ed25519";
+const VERSION_1: &str = "it is an X.509 version 1 certificate, which names no host: sign it again, giving `openssl x509 -req` an -extfile with the line subjectAltName=DNS:HOST";
 
-/// See the module.
+/// A certificate with its chain and private key, for a server or a client.
 #[derive(Debug, Clone)]
 pub struct Identity(Arc<CertifiedKey>);
 
 impl Identity {
-    /// The chain may be in any order, and both may be one file.
+    /// Reads the certificate chain and the private key. The chain may be in any order, and both paths may be one file.
     ///
     /// # Errors
-    /// A file cannot be used, or no certificate belongs to the key.
+    /// If a file cannot be used, or no certificate matches the key.
     pub fn read(certificate: &Path, key: &Path, role: Role) -> Result<Self, TlsError> {
         let mut chain = pem::certificates(certificate, role)?;
         let secret = pem::key(key)?;
@@ -36,8 +36,8 @@ impl Identity {
         let Some(own) = chain.iter().position(|one| fit(one).is_ok()) else {
             let reason = match fit(&chain[0]) {
                 _ if Facts::of(&chain[0]).is_some_and(|facts| facts.is_version_1) => VERSION_1.to_owned(),
-                Err(rustls::Error::InvalidCertificate(error)) => format!("it cannot be read: {error}"),
-                _ => format!("it was made for another key than {}", key.display()),
+                Err(rustls::Error::InvalidCertificate(error)) => format!("it cannot be parsed: {error}"),
+                _ => format!("it does not match the private key in {}", key.display()),
             };
             return Err(unusable("the certificate", certificate, reason));
         };
@@ -45,12 +45,12 @@ impl Identity {
         Ok(Self(Arc::new(CertifiedKey::new(chain, signer))))
     }
 
-    /// Never empty; the certificate of the key is the first.
+    /// Returns the chain. It is never empty, and starts with the certificate that matches the key.
     pub(crate) fn chain(&self) -> &[CertificateDer<'static>] {
         &self.0.cert
     }
 
-    /// As rustls takes it, for a server or a client.
+    /// Returns a rustls certificate resolver that presents this identity, for a server or a client.
     #[must_use]
     pub fn shown(&self) -> Arc<SingleCertAndKey> {
         Arc::new(self.0.clone().into())

@@ -1,6 +1,7 @@
-//! Certificates for nodes and clients: reading their files, whom to trust, and why a handshake has failed.
+//! This crate loads TLS certificates for Coracle's nodes and clients, decides which to trust, and explains failed
+//! handshakes.
 //!
-//! Not here: sockets, and the names of flags. Cryptography and the building of chains are those of rustls (ADR 0023).
+//! It knows nothing about sockets or command-line flags. rustls does the cryptography and chain building (ADR 0023).
 
 mod algorithm;
 mod der;
@@ -27,7 +28,7 @@ pub use revoked::Revoked;
 pub use secret::Secret;
 pub use trust::Trust;
 
-/// Certificates or a key that cannot be used. `Display` names the file and what is wrong.
+/// The error for a certificate or key that cannot be used. Its message names the file and the problem.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct TlsError(pub String);
@@ -38,7 +39,7 @@ impl From<rustls::Error> for TlsError {
     }
 }
 
-/// The cryptography of every configuration (ADR 0007).
+/// Returns the cryptography provider that every TLS configuration uses (ADR 0007).
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { signature_verification_algorithms: *ecdsa::ALGORITHMS, ..ring_provider() })

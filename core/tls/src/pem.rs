@@ -1,4 +1,4 @@
-//! Files of certificates and keys, however they were saved: PEM in any encoding and layout, or DER.
+//! Reads certificates, keys and revocation lists from DER files, or from PEM files in any text encoding and layout.
 
 use std::path::Path;
 
@@ -11,12 +11,12 @@ use crate::{TlsError, unusable};
 
 pub(crate) const LIST: &str = "the revocation list";
 const BEGIN: &str = "-----BEGIN ";
-const ENCRYPTED: &str = "it is encrypted: `openssl pkey -in FILE -out plain.key` takes the passphrase off";
+const ENCRYPTED: &str = "it is encrypted: remove the passphrase with `openssl pkey -in FILE -out plain.key`";
 
-/// The certificates of a file; at least one.
+/// Reads the certificates in a file. The result is never empty.
 ///
 /// # Errors
-/// The file cannot be read, is damaged, or holds something else.
+/// If the file cannot be read, is damaged, or contains no certificate for `role`.
 pub fn certificates(path: &Path, role: Role) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     read("the certificate", path, |bytes| {
         let text = ascii(bytes);
@@ -35,21 +35,21 @@ pub fn certificates(path: &Path, role: Role) -> Result<Vec<CertificateDer<'stati
     })
 }
 
-/// The first key of a file.
+/// Reads the first private key in a file.
 pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     read("the private key", path, |bytes| {
         let text = ascii(bytes);
         let is_key = |label| matches!(label, "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY");
         match sections(&text).find(|section| is_key(section.label)) {
             Some(section) if section.rest.contains(",ENCRYPTED") => Err(ENCRYPTED.to_owned()),
-            // By its content: programs write one form under the label of another.
+            // Detect the format from the content, because some programs write one format under the label of another.
             Some(section) => section.bytes()?.try_into().map_err(|_| section.damaged()),
             None => bytes.to_vec().try_into().map_err(|_| instead(&text)),
         }
     })
 }
 
-/// The revocation lists of a file; at least one.
+/// Reads the revocation lists in a file. The result is never empty.
 pub(crate) fn revocations(path: &Path) -> Result<Vec<Vec<u8>>, TlsError> {
     read(LIST, path, |bytes| {
         let text = ascii(bytes);
@@ -64,21 +64,19 @@ pub(crate) fn revocations(path: &Path) -> Result<Vec<Vec<u8>>, TlsError> {
 
 fn read<T>(what: &str, path: &Path, take: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, TlsError> {
     if path.to_string_lossy().contains(BEGIN) {
-        // Not repeated: it may be a secret.
-        return Err(TlsError(format!(
-            "cannot use {what}: the name of a file is expected, not what is in it"
-        )));
+        // Do not echo the argument, because it may be a private key.
+        return Err(TlsError(format!("cannot use {what}: expected a file name, but got PEM data")));
     }
     let bytes = std::fs::read(path).map_err(|error| unusable(what, path, error))?;
     take(&bytes).map_err(|reason| unusable(what, path, reason))
 }
 
-/// All that counts in PEM is ASCII. So this reads UTF-16, comments in Latin-1, and files that were joined with their
-/// byte-order marks; also what was copied out of JSON, with `\n` for its line ends.
+/// Extracts the ASCII characters, which are all that matters in PEM. This handles UTF-16, comments in Latin-1, and
+/// files that were concatenated with their byte-order marks. It also accepts `\n` escapes in text copied from JSON.
 fn ascii(bytes: &[u8]) -> String {
     let text: String =
         bytes.iter().filter(|byte| matches!(byte, 1..=0x7f)).map(|byte| char::from(*byte)).collect();
-    // What is commented out is not trusted.
+    // Skip sections that are commented out, so that they are not trusted.
     let lines = text.split_inclusive(['\n', '\r']).filter(|line| {
         let before =
             line.split_once(BEGIN).map_or("", |(before, _)| before).trim_matches([' ', '\t', '"', '\'']);
@@ -89,7 +87,7 @@ fn ascii(bytes: &[u8]) -> String {
 
 struct Section<'a> {
     label: &'a str,
-    /// Up to the next section.
+    /// The text after the label, up to the next section.
     rest: &'a str,
 }
 
@@ -106,23 +104,25 @@ impl Section<'_> {
     }
 
     fn damaged(&self) -> String {
-        format!("its {} is damaged or cut short", self.label)
+        format!("its {} is damaged or truncated", self.label)
     }
 }
 
-/// What a file holds in the place of what was looked for.
+/// Describes what a file contains instead of the expected item.
 fn instead(text: &str) -> String {
     let reason = match sections(text).map(|section| section.label).last() {
         None if text.trim().is_empty() => "the file is empty",
-        None if text.starts_with("LS0tLS1") => "it is PEM in base64: `base64 -d` unpacks it",
-        None => "it is neither PEM nor DER; `openssl pkcs12 -in FILE -nodes` makes PEM of a .p12 or .pfx",
-        Some("ENCRYPTED PRIVATE KEY") => ENCRYPTED,
-        Some("PKCS7") => "it is PKCS#7: `openssl pkcs7 -in FILE -print_certs` takes the certificates out",
-        Some("CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST") => {
-            "it is a request, which an authority has yet to sign"
+        None if text.starts_with("LS0tLS1") => "it is base64-encoded PEM: decode it with `base64 -d`",
+        None => {
+            "it is neither PEM nor DER; convert a .p12 or .pfx file with `openssl pkcs12 -in FILE -nodes`"
         }
-        Some("TRUSTED CERTIFICATE") => "it holds certificates that are marked as not for this use",
-        Some(label) => return format!("there is none in the file, which holds {label:.40}"),
+        Some("ENCRYPTED PRIVATE KEY") => ENCRYPTED,
+        Some("PKCS7") => "it is PKCS#7: extract the certificates with `openssl pkcs7 -in FILE -print_certs`",
+        Some("CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST") => {
+            "it is a certificate signing request: have a CA sign it first"
+        }
+        Some("TRUSTED CERTIFICATE") => "its certificates are marked as not trusted for this purpose",
+        Some(label) => return format!("the file does not contain one; it holds {label:.40}"),
     };
     reason.to_owned()
 }

@@ -1,4 +1,5 @@
-//! The verifier of a [secret](crate::Secret): one raw public key is believed, of a server as of a client.
+//! Verifies peers that use a shared [secret](crate::Secret). Servers and clients both accept exactly one raw public
+//! key.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
@@ -10,7 +11,7 @@ use rustls::{
 
 #[derive(Debug)]
 pub(crate) struct Pinned {
-    /// A `SubjectPublicKeyInfo`, which rustls hands on in the place of a certificate.
+    /// A `SubjectPublicKeyInfo`, which rustls passes in place of a certificate.
     key: CertificateDer<'static>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -24,7 +25,7 @@ impl Pinned {
         if *self.key == *shown { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
     }
 
-    /// By our own key, whatever was shown.
+    /// Verifies the handshake signature against the pinned key, regardless of the key that the peer presented.
     fn signed(
         &self,
         message: &[u8],
@@ -34,7 +35,7 @@ impl Pinned {
     }
 }
 
-/// What both traits ask alike.
+/// Implements the methods that the server and client verifier traits have in common.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(

@@ -1,8 +1,8 @@
-//! A secret that all members share, proven by TLS 1.3 and never sent (ADR 0031).
+//! Authenticates cluster members with a shared secret, which TLS 1.3 proves without sending it (ADR 0031).
 //!
-//! An Ed25519 key is derived from it. Both sides show its public half as a raw key (RFC 7250), accept no other, and sign the
-//! handshake with it. Which secret is meant is said by ALPN. Whoever listens in can try guesses against that name at home,
-//! so a secret must be random.
+//! An Ed25519 key is derived from the secret. Both sides present its public key as a raw key (RFC 7250), accept no
+//! other, and sign the handshake with it. An ALPN protocol name identifies which secret is in use. An eavesdropper can
+//! test guesses against that name offline, so a secret must be random.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -23,25 +23,25 @@ use crate::pinned::Pinned;
 use crate::{TlsError, provider, unusable};
 
 const WHAT: &str = "the peer secret";
-const MAKE: &str = "`coracle cert secret FILE` makes a good one";
+const MAKE: &str = "generate a strong one with `coracle cert secret FILE`";
 const CHARACTERS_MIN: usize = 32;
-/// Each is tried on a connection of its own.
+/// The maximum number of secrets in a file. Each one is tried on a separate connection.
 const SECRETS_MAX: usize = 4;
 const SALT: &[u8] = b"coracle peer secret 1";
-/// What stands before the seed of an Ed25519 key in PKCS#8 (RFC 8410).
+/// The bytes that precede the seed of an Ed25519 key in PKCS#8 (RFC 8410).
 const PKCS8: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// See the module. It keeps the key, not the text.
+/// A secret that all cluster members share. Only the key derived from it is kept in memory, not its text.
 pub struct Secret(Arc<CertifiedKey>);
 
 impl Secret {
-    /// What the protocol of each secret begins with, in ALPN.
+    /// The prefix of each secret's ALPN protocol name.
     pub const PROTOCOL: &str = "coracle-secret-";
 
-    /// The text of a new one: 256 random bits.
+    /// Generates the text of a new secret from 256 random bits.
     ///
     /// # Errors
-    /// If the system has no randomness.
+    /// If the system's random number generator fails.
     pub fn draw() -> Result<String, TlsError> {
         loop {
             let mut bytes = [0; 32];
@@ -53,20 +53,20 @@ impl Secret {
         }
     }
 
-    /// The secrets of a file, one a line; at least one. Empty lines and those with `#` in front are passed over.
+    /// Reads one to four secrets from a file, one per line. Empty lines and lines that start with `#` are skipped.
     ///
     /// # Errors
-    /// The file cannot be read, or one of them is weak. No error repeats what is in it.
+    /// If the file cannot be read, or has a weak secret, no secret or too many. Errors never quote the file's contents.
     pub fn read(path: &Path) -> Result<Vec<Self>, TlsError> {
         if !path.exists() && path.to_str().is_some_and(|name| !name.contains('.') && weakness(name).is_none())
         {
             let reason =
-                "there is no such file. Its name is not repeated, for it looks like the secret itself";
+                "there is no such file. Its name is not shown, because it looks like the secret itself";
             return Err(TlsError(format!("cannot use {WHAT}: {reason}")));
         }
         let bytes = std::fs::read(path).map_err(|error| unusable(WHAT, path, error))?;
         let text = str::from_utf8(&bytes)
-            .map_err(|_| unusable(WHAT, path, format!("it is no text in UTF-8: {MAKE}")))?;
+            .map_err(|_| unusable(WHAT, path, format!("the file is not UTF-8 text: {MAKE}")))?;
         let mut secrets = Vec::new();
         for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
             if line.is_empty() || line.starts_with('#') {
@@ -76,18 +76,18 @@ impl Secret {
                 return Err(unusable(WHAT, path, format!("line {number} {weakness}: {MAKE}")));
             }
             if secrets.len() == SECRETS_MAX {
-                return Err(unusable(WHAT, path, format!("the file holds more than {SECRETS_MAX}")));
+                return Err(unusable(WHAT, path, format!("the file holds more than {SECRETS_MAX} secrets")));
             }
             secrets.push(Self::of(line)?);
         }
         if secrets.is_empty() {
-            return Err(unusable(WHAT, path, format!("the file holds none: {MAKE}")));
+            return Err(unusable(WHAT, path, format!("the file holds no secret: {MAKE}")));
         }
         Ok(secrets)
     }
 
     fn of(text: &str) -> Result<Self, TlsError> {
-        let failed = || TlsError("no key can be derived from the peer secret".to_owned());
+        let failed = || TlsError("cannot derive a key from the peer secret".to_owned());
         let mut seed = [0; 32];
         let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, SALT).extract(text.as_bytes());
         let expanded = extracted.expand(&[b"ed25519"], hkdf::HKDF_SHA256);
@@ -107,7 +107,7 @@ impl Secret {
         vec![[Self::PROTOCOL, &name].concat().into_bytes()]
     }
 
-    /// For who listens.
+    /// Returns the TLS configuration for accepting connections.
     ///
     /// # Errors
     /// If the provider lacks TLS 1.3.
@@ -117,13 +117,13 @@ impl Secret {
             .with_client_cert_verifier(self.pinned())
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(self.0.clone())));
         config.alpn_protocols = self.protocols();
-        // Each connection has its own proof.
+        // Disable session resumption, so that every connection proves the secret.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
     }
 
-    /// For who dials.
+    /// Returns the TLS configuration for opening connections.
     ///
     /// # Errors
     /// If the provider lacks TLS 1.3.
@@ -140,11 +140,11 @@ impl Secret {
     }
 }
 
-/// What shows that somebody has made it up. That nothing does is no proof of the opposite.
+/// Returns a sign that the secret was chosen by a person and is not random. `None` does not prove that it is random.
 fn weakness(secret: &str) -> Option<&'static str> {
     const WORDS: [&str; 6] = ["secret", "password", "changeme", "example", "coracle", "qwerty"];
     let (bytes, lower) = (secret.as_bytes(), secret.to_ascii_lowercase());
-    // Three characters are a surprise if they were not there before, and neither count nor repeat one.
+    // Count the distinct trigrams, except for runs such as `abc`, `cba` and `aaa`.
     let is_run = |three: &&[u8]| {
         let step = three[1].wrapping_sub(three[0]);
         matches!(step, 0 | 1 | 0xff) && step == three[2].wrapping_sub(three[1])
@@ -152,7 +152,7 @@ fn weakness(secret: &str) -> Option<&'static str> {
     let surprises: BTreeSet<&[u8]> = bytes.windows(3).filter(|three| !is_run(three)).collect();
     let kinds = [u8::is_ascii_digit, u8::is_ascii_lowercase, u8::is_ascii_uppercase];
     if !bytes.iter().all(u8::is_ascii_graphic) {
-        Some("has spaces or other characters than those of ASCII")
+        Some("contains spaces or characters other than printable ASCII")
     } else if bytes.len() < CHARACTERS_MIN {
         Some("is shorter than 32 characters")
     } else if surprises.len() < 20

@@ -1,4 +1,4 @@
-//! Whom one side believes: the certificates of some files and all that their authorities have signed, perhaps the system's.
+//! Decides which certificates one side of a connection trusts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use rustls::{ClientConfig, DistinguishedName, RootCertStore, SupportedProtocolVe
 use crate::verifier::{Clients, Servers};
 use crate::{Facts, Identity, Refusal, Revoked, Role, TlsError, pem, provider, unusable};
 
-/// See the module.
+/// A trust store: the certificates in some files, all that their CAs have signed, and optionally the system's CAs.
 pub struct Trust {
     listed: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
@@ -22,19 +22,19 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// For judging those who have this role. Without files nobody is believed.
+    /// Reads the certificates to trust for remote sides with this role. With no files, nothing is trusted.
     ///
     /// # Errors
-    /// A file cannot be used.
+    /// If a file cannot be used.
     pub fn read(files: impl IntoIterator<Item = impl AsRef<Path>>, role: Role) -> Result<Self, TlsError> {
         let (mut listed, mut roots) = (Vec::new(), RootCertStore::empty());
         for file in files {
             for certificate in pem::certificates(file.as_ref(), role)? {
-                // webpki lets every root sign, whatever its certificate says.
+                // Add only CAs as roots, because webpki lets any root sign, even if its certificate forbids that.
                 if Facts::of(&certificate).is_some_and(|facts| facts.is_authority()) {
                     roots
                         .add(certificate.clone())
-                        .map_err(|error| unusable("the authority", file.as_ref(), error))?;
+                        .map_err(|error| unusable("the CA certificate", file.as_ref(), error))?;
                 }
                 listed.push(certificate);
             }
@@ -42,10 +42,10 @@ impl Trust {
         Ok(Self { listed, roots: Arc::new(roots), system: None, revoked: Arc::default() })
     }
 
-    /// Believe nobody whom the revocation lists in this file name.
+    /// Rejects the certificates that are named by the revocation lists in this file.
     ///
     /// # Errors
-    /// It cannot be used.
+    /// If the file cannot be used.
     pub fn except(mut self, lists: Option<&Path>) -> Result<Self, TlsError> {
         if let Some(file) = lists {
             self.revoked = Arc::new(Revoked::read(file, &self.listed)?);
@@ -58,7 +58,7 @@ impl Trust {
         self.revoked.clone()
     }
 
-    /// Also believe the servers that the system believes. One without authorities believes none.
+    /// Also trusts the servers that the operating system trusts. This adds nothing on a system without CA certificates.
     #[must_use]
     pub fn and_the_system(mut self) -> Self {
         if let Ok(system) = rustls_platform_verifier::Verifier::new(provider()) {
@@ -67,10 +67,10 @@ impl Trust {
         self
     }
 
-    /// The configuration of a client that believes these servers.
+    /// Returns the configuration of a client that trusts these servers and optionally presents a certificate.
     ///
     /// # Errors
-    /// If there are no versions.
+    /// If `versions` is empty.
     pub fn client(
         &self,
         shown: Option<&Identity>,
@@ -97,10 +97,10 @@ impl Trust {
         })
     }
 
-    /// For a server that believes these clients.
+    /// Returns a verifier for a server that trusts these clients.
     ///
     /// # Errors
-    /// If there were no files.
+    /// If no certificates were read.
     pub fn clients(&self, is_required: bool) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         if self.listed.is_empty() {
             return Err(TlsError("no certificates are trusted".to_owned()));
@@ -121,7 +121,7 @@ impl Trust {
         }))
     }
 
-    /// What such a server would say of this client now.
+    /// Returns why a server with this trust store would reject `client` now, or `None` if it would not.
     #[must_use]
     pub fn objection(&self, client: &Identity) -> Option<Refusal> {
         let (own, others) = client.chain().split_first()?;

@@ -1,7 +1,7 @@
-//! The one rule beside those of rustls: a certificate that is itself among the trusted ones needs nobody's signature.
+//! Adds one rule to rustls's verification: a certificate that is itself in the trust store needs no CA signature.
 //!
-//! It must be the same byte for byte. Its time, purpose and host count as ever, and who shows it proves to have its key.
-//! A [revoked](Revoked) one counts neither way.
+//! It must match byte for byte. Its validity period, purpose and host are checked as usual, and the remote side must
+//! prove that it has the key. A [revoked](Revoked) certificate is rejected in both cases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ fn check(listed: &[u8], role: Role, time: UnixTime) -> Result<Facts<'_>, Certifi
 pub(crate) struct Servers {
     pub listed: Vec<CertificateDer<'static>>,
     pub revoked: Arc<Revoked>,
-    /// The first that knows the authority decides.
+    /// Chain verifiers. The first one that knows the CA decides.
     pub chains: Vec<Arc<dyn ServerCertVerifier>>,
     pub algorithms: WebPkiSupportedAlgorithms,
 }
@@ -65,7 +65,7 @@ impl ServerCertVerifier for Servers {
             return verdicts.find(|verdict| verdict.as_ref().err() != Some(&unknown)).unwrap_or(Err(unknown));
         }
         let (parsed, facts) = (ParsedCertificate::try_from(shown)?, check(shown, Role::Server, now)?);
-        // `-subj /CN=localhost` and no more, which curl takes.
+        // Like curl, accept a certificate that has only a common name, as `-subj /CN=localhost` creates it.
         let only_name = facts.common_name().filter(|_| !facts.has_alternative_names());
         if !only_name.is_some_and(|name| name.eq_ignore_ascii_case(&host.to_str())) {
             verify_server_name(&parsed, host)?;
@@ -100,9 +100,9 @@ impl ServerCertVerifier for Servers {
 pub(crate) struct Clients {
     pub listed: Vec<CertificateDer<'static>>,
     pub revoked: Arc<Revoked>,
-    /// `None` if no authority is listed.
+    /// The chain verifier, or `None` if the trust store has no CA.
     pub chains: Option<Arc<dyn ClientCertVerifier>>,
-    /// Browsers, Go and Java show only a certificate of one of these.
+    /// The acceptable issuers. Browsers, Go and Java only present a certificate from one of them.
     pub issuers: Vec<DistinguishedName>,
     pub algorithms: WebPkiSupportedAlgorithms,
     pub is_required: bool,

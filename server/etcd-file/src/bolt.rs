@@ -1,12 +1,13 @@
-//! The format of bbolt, version 2: named buckets, each a B+ tree of pages. Numbers are little-endian.
+//! Implements version 2 of the bbolt file format: named buckets, each a B+ tree of pages. Numbers are little-endian.
 //!
-//! | | bytes |
+//! | Structure | Fields, with their sizes in bytes |
 //! |---|---|
-//! | a page | its number 8, kind 2, count of elements 2, further pages that belong to it 4; the elements; their keys and values |
-//! | element of a branch | distance to its key 4, length of that 4, page of the child 8 |
-//! | element of a leaf | flags 4, distance to its key 4, length of that 4, length of the value behind it 4 |
-//! | value that is a bucket | page of its root 8, a counter 8; with root 0 its only leaf follows |
-//! | pages 0 and 1 | magic 4, version 4, size of a page 4, flags 4, the bucket of buckets 16, page of the free list 8, count of pages 8, transaction 8, FNV-1a of all that 8 |
+//! | page | page number 8, kind 2, element count 2, overflow page count 4; then the elements; then their keys and values |
+//! | branch element | offset to the key 4, key length 4, child page 8 |
+//! | leaf element | flags 4, offset to the key 4, key length 4, length of the value after the key 4 |
+//! | bucket value | root page 8, sequence 8; if the root is 0, the bucket's only leaf follows inline |
+//! | meta page (0 and 1) | magic 4, version 4, page size 4, flags 4, root bucket 16, free list page 8, page count 8, |
+//! | | transaction ID 8, FNV-1a checksum of the preceding fields 8 |
 
 mod read;
 mod write;
@@ -22,13 +23,13 @@ const BRANCH: u16 = 0x01;
 const LEAF: u16 = 0x02;
 const META: u16 = 0x04;
 const FREE_LIST: u16 = 0x10;
-/// The flag of a leaf's element.
+/// The flag that marks a leaf element as a bucket.
 const IS_BUCKET: u32 = 0x01;
 
 const HEADER_BYTES: usize = 16;
 const ELEMENT_BYTES: usize = 16;
 const BUCKET_BYTES: usize = 16;
-/// Without the checksum.
+/// The size of a meta page's fields, excluding the checksum.
 const META_BYTES: usize = 56;
 
 fn fnv1a(bytes: &[u8]) -> u64 {

@@ -1,6 +1,7 @@
-//! The file in which etcd keeps keys and leases: `member/snap/db`, and with its SHA-256 behind it a snapshot.
+//! This crate reads and writes etcd's database file, `member/snap/db`. A snapshot is that file followed by its SHA-256.
 //!
-//! Only the present is written and read. Not here: history, users, members, and anything of Coracle.
+//! It handles only the current keys and leases. It does not handle history, users or members, and does not depend on
+//! the rest of Coracle.
 
 mod bolt;
 mod read;
@@ -18,7 +19,7 @@ pub struct Entry<B = Vec<u8>> {
     pub create_revision: i64,
     pub mod_revision: i64,
     pub version: i64,
-    /// 0 if it has none.
+    /// The lease ID, or 0 if the key has no lease.
     pub lease: i64,
 }
 
@@ -33,32 +34,32 @@ impl Entry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lease {
     pub id: i64,
-    /// The seconds that it was granted for.
+    /// The granted TTL in seconds.
     pub ttl: i64,
 }
 
-/// All there is at one revision.
+/// The keys and leases at one revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contents<K = Entry> {
     pub revision: i64,
     pub keys: Vec<K>,
-    /// The keys that this very revision has deleted: a watch may begin at it.
+    /// The keys that were deleted at exactly this revision. A watch can start there and must see them.
     pub deleted: Vec<Vec<u8>>,
     pub leases: Vec<Lease>,
-    /// Of what was read. The users themselves are neither read nor written.
+    /// Whether the file that was read has users. The users themselves are neither read nor written.
     pub has_users: bool,
 }
 
-/// Why a file is not read.
+/// The reason why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the file cannot be read: {0}")]
+    #[error("cannot read the file: {0}")]
     Io(#[from] std::io::Error),
-    #[error("this is not a snapshot or database of etcd: {0}")]
+    #[error("the file is not an etcd snapshot or database: {0}")]
     Foreign(&'static str),
-    #[error("the file is cut short: bytes={has} needed={needs}")]
+    #[error("the file is truncated: bytes={has} needed={needs}")]
     Truncated { has: u64, needs: u64 },
-    #[error("the file is damaged: the SHA-256 at its end is not that of its content")]
+    #[error("the file is damaged: its content does not match the SHA-256 at its end")]
     Checksum,
     #[error("the file is damaged: {what} page={page}")]
     Damaged { what: &'static str, page: u64 },

@@ -1,4 +1,4 @@
-//! The present of a snapshot or database: the newest change of each key, unless that deleted it.
+//! Reads the current state from a snapshot or database: the newest change of each key, unless it is a delete.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Seek, SeekFrom};
@@ -11,13 +11,14 @@ use crate::schema::{self, Granted, KeyValue, Position};
 use crate::{Contents, Error, Lease};
 
 const CHECKSUM_BYTES: u64 = SHA256_OUTPUT_LEN as u64;
-/// A database is a multiple of this, by which a checksum behind it is known.
+/// A database's size is a multiple of this, so the remainder shows whether a checksum follows it.
 const SECTOR_BYTES: u64 = 512;
 
-/// The keys that begin with `prefix` in their order, and all leases.
+/// Reads all leases, and the keys that start with `prefix` in key order.
 ///
 /// # Errors
-/// It is not such a file, or not whole. Without a checksum, damage within a key or value cannot be seen.
+/// If the file is not an etcd snapshot or database, or is truncated or damaged. Without a checksum, damage inside a
+/// key or value cannot be detected.
 pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<Contents, Error> {
     let length = file.seek(SeekFrom::End(0))?;
     let bytes = Database::open(file, length)?.bytes();
@@ -27,12 +28,12 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<Contents, Er
         _ if length < bytes + CHECKSUM_BYTES => {
             return Err(Error::Truncated { has: length, needs: bytes + CHECKSUM_BYTES });
         }
-        _ => return Err(Error::Foreign("what follows its pages is not a checksum")),
+        _ => return Err(Error::Foreign("the data after its last page is not a checksum")),
     }
     let mut database = Database::open(file, length)?;
     let mut buckets = database.buckets()?;
     let mut bucket =
-        |name| buckets.remove(name).ok_or(Error::Foreign("it is a file of bbolt without etcd's buckets"));
+        |name| buckets.remove(name).ok_or(Error::Foreign("it is a bbolt file without etcd's buckets"));
     let mut contents = keys(&mut database, bucket(schema::KEYS)?, prefix)?;
     database.rows(bucket(schema::LEASES)?, |row| {
         let granted = Granted::decode(row.value).ok().filter(|lease| lease.id.to_be_bytes() == row.key);
@@ -42,8 +43,8 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<Contents, Er
     })?;
     database.rows(bucket(schema::META)?, |row| {
         if schema::COMPACTED.contains(&row.key) {
-            let compacted = Position::decode(row.value).ok_or("the compacted revision is none")?;
-            // A compaction may have taken the newest changes with it, if they were deletes.
+            let compacted = Position::decode(row.value).ok_or("the compact revision is invalid")?;
+            // Compaction may have removed the newest changes, if they were deletes.
             if compacted.revision > contents.revision {
                 (contents.revision, contents.deleted) = (compacted.revision, Vec::new());
             }
@@ -66,7 +67,7 @@ fn keys<F: Read + Seek>(
 ) -> Result<Contents, Error> {
     let (mut newest, mut deleted, mut revision) = (BTreeMap::new(), Vec::new(), 1);
     database.rows(bucket, |row| {
-        let position = Position::decode(row.key).ok_or("a revision is none")?;
+        let position = Position::decode(row.key).ok_or("a revision is invalid")?;
         let entry = KeyValue::decode(row.value).map_err(|_| "a key cannot be decoded")?.into_entry();
         if position.revision > revision {
             revision = position.revision;
@@ -82,7 +83,7 @@ fn keys<F: Read + Seek>(
         } else if entry.mod_revision == position.revision {
             newest.insert(entry.key.clone(), entry);
         } else {
-            return Err("a key stands under another revision than its own");
+            return Err("a key is stored under a revision other than its mod_revision");
         }
         Ok(())
     })?;

@@ -1,28 +1,28 @@
-//! What etcd keeps in which bucket, the same from 3.4 to 3.7.
+//! Describes etcd's buckets and their contents, which are the same from etcd 3.4 to 3.7.
 
 use prost::Message;
 
 use crate::Entry;
 
-/// Each change of a key, under its [`Position`].
+/// The bucket of key changes, each stored under its [`RevisionKey`].
 pub const KEYS: &[u8] = b"key";
-/// Each lease, under its id in big-endian.
+/// The bucket of leases, each stored under its big-endian ID.
 pub const LEASES: &[u8] = b"lease";
 pub const META: &[u8] = b"meta";
-/// One of the [`OTHERS`].
+/// The bucket of users. It is one of [`OTHER_BUCKETS`].
 pub const USERS: &[u8] = b"authUsers";
-/// Those that etcd expects beside them.
+/// The other buckets that etcd expects to exist.
 pub const OTHERS: [&str; 7] =
     ["alarm", "auth", "authRoles", "authUsers", "cluster", "members", "members_removed"];
 
-/// Rows of [`META`] whose value is a [`Position`]: history before it is gone, or about to go.
+/// The keys in [`META`] that hold the finished and the scheduled compact revision, each as a [`RevisionKey`].
 pub const COMPACTED: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
 
-/// The place of a change in history.
+/// The position of a change in etcd's history.
 #[derive(Clone, Copy)]
 pub struct Position {
     pub revision: i64,
-    /// Among the changes of that revision.
+    /// The index among the changes of that revision.
     pub index: u64,
     pub is_delete: bool,
 }
@@ -45,7 +45,7 @@ impl Position {
     }
 }
 
-/// A value of [`KEYS`]. That of a delete has only the key.
+/// A value in the [`KEYS`] bucket. For a delete, only the key is set.
 #[derive(Message)]
 pub struct KeyValue {
     #[prost(bytes = "vec", tag = "1")]
@@ -68,7 +68,7 @@ impl KeyValue {
         Self { key: key.to_vec(), create_revision, mod_revision, version, value: value.to_vec(), lease }
     }
 
-    /// The length of an entry in this form, without a copy of its value.
+    /// Returns the encoded length of an entry without copying its value.
     pub fn len_of(entry: &Entry<&[u8]>) -> usize {
         let value = match entry.value.len() {
             0 => 0,
@@ -83,7 +83,7 @@ impl KeyValue {
     }
 }
 
-/// A value of [`LEASES`].
+/// A value in the [`LEASES`] bucket.
 #[derive(Message)]
 pub struct Granted {
     #[prost(int64, tag = "1")]

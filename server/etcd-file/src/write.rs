@@ -1,6 +1,6 @@
-//! A snapshot, piece by piece: the file of an etcd that has just been compacted at its newest revision.
+//! Writes a snapshot in chunks. It is the file that etcd would have just after compacting at its newest revision.
 //!
-//! It names no version of storage, so that etcd takes it for that of 3.5, which older and newer ones open too.
+//! The file has no storage version, so etcd treats it as a 3.5 file, which older and newer versions can open too.
 
 use prost::Message;
 use ring::digest::{Context, SHA256};
@@ -11,10 +11,10 @@ use crate::{Contents, Entry, Lease};
 
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// The pieces of the file. The last is the checksum alone.
+/// An iterator over the chunks of a snapshot file. The last chunk contains only the checksum.
 pub struct Snapshot {
     pages: Pages,
-    /// Made, and given out up to `given`.
+    /// The current encoded node, of which the first `offset` bytes have been yielded.
     made: Vec<u8>,
     given: usize,
     remaining: u64,
@@ -22,12 +22,12 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Sorts the keys and lays out the file. Values stay where `entry` finds them until their piece is asked for.
+    /// Sorts the keys and lays out the file. A value is not copied until its chunk is requested.
     #[must_use]
     pub fn new<K: Send + 'static>(contents: Contents<K>, entry: fn(&K) -> Entry<&[u8]>) -> Self {
         let Contents { revision, mut keys, mut deleted, mut leases, .. } = contents;
         keys.sort_by_cached_key(|key| entry(key).mod_revision);
-        // etcd's tools take the last row for the revision of a file. The empty key is one that no client can see.
+        // etcd's tools take the file's revision from its last row. Mark it with the empty key, which no client can see.
         if deleted.is_empty() && keys.last().is_none_or(|last| entry(last).mod_revision < revision) {
             deleted.push(Vec::new());
         }
@@ -54,7 +54,7 @@ impl Snapshot {
         }
     }
 
-    /// The bytes that are still to come before the checksum.
+    /// Returns the number of bytes still to be yielded, excluding the checksum.
     #[must_use]
     pub fn remaining(&self) -> u64 {
         self.remaining
@@ -109,7 +109,7 @@ impl<K: Send> Rows for Changes<K> {
     fn key(&self, row: usize) -> Vec<u8> {
         let is_delete = row >= self.keys.len();
         let revision = if is_delete { self.revision } else { self.entry(row).mod_revision };
-        // Indexes only have to rise: a compaction leaves gaps among them, too.
+        // Indexes only have to increase. Compaction leaves gaps between them too.
         Position { revision, index: row as u64, is_delete }.encode()
     }
 
@@ -118,6 +118,6 @@ impl<K: Send> Rows for Changes<K> {
     }
 
     fn append_value(&self, row: usize, to: &mut Vec<u8>) {
-        KeyValue::of(&self.entry(row)).encode(to).expect("a vector grows");
+        KeyValue::of(&self.entry(row)).encode(to).expect("writing to memory cannot fail");
     }
 }

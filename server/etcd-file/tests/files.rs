@@ -1,4 +1,5 @@
-//! Files of etcd, our own, and broken ones of both. That etcd takes ours is shown by `tests/etcd/moving`.
+//! Reads files written by etcd and by this crate, both intact and damaged. `tests/etcd/moving` tests that etcd accepts
+//! the files that this crate writes.
 
 use std::io::Cursor;
 
@@ -63,7 +64,7 @@ fn a_snapshot_of_etcd_and_its_database_show_the_present() {
 #[test]
 fn what_is_written_is_read() {
     let mut random = SmallRng::seed_from_u64(1);
-    // Around the ends of the first pages; large values; a tree of three levels.
+    // Cover sizes around the first page boundaries, large values, and a tree with three levels.
     let small = (0..200).map(|count| (count, 40)).chain((1..30).map(|count| (count, 3 * PAGE)));
     for (count, bytes) in small.chain([(4, 1_500_000), (12_000, 40)]) {
         let revision = random.random_range(1..1_i64 << 53);
@@ -91,20 +92,20 @@ fn what_is_wrong_with_a_file_is_named() {
     let named_key = root + ours[root..].windows(3).position(|name| name == b"key").unwrap();
     for (file, says) in [
         (Vec::new(), "it is empty"),
-        (b"{\"keys\": []}".repeat(1000), "does not begin as files of bbolt"),
+        (b"{\"keys\": []}".repeat(1000), "does not start with a bbolt header"),
         (vec![0x1f, 0x8b, 8, 0], "gzip"),
         (changed(ours.clone(), 16, &[0xed, 0x0c, 0xda, 0xed]), "big-endian"),
         (changed(ours.clone(), named_key, b"kez"), "without etcd's buckets"),
-        (OF_ETCD[..40].to_vec(), "cut short"),
-        (OF_ETCD[..3 * PAGE].to_vec(), "cut short"),
-        (OF_ETCD[..OF_ETCD.len() - 1].to_vec(), "cut short"),
+        (OF_ETCD[..40].to_vec(), "truncated"),
+        (OF_ETCD[..3 * PAGE].to_vec(), "truncated"),
+        (OF_ETCD[..OF_ETCD.len() - 1].to_vec(), "truncated"),
         ([OF_ETCD, b"\n"].concat(), "not a checksum"),
         (changed(OF_ETCD.to_vec(), 3 * PAGE - 1, b"?"), "SHA-256"),
-        (changed(ours.clone(), PAGE + 64, b"?"), "does not fit its checksum page=1"),
-        (changed(ours.clone(), branch, &[0; PAGE]), "the number of another"),
+        (changed(ours.clone(), PAGE + 64, b"?"), "does not match its checksum page=1"),
+        (changed(ours.clone(), branch, &[0; PAGE]), "wrong page number"),
         (changed(ours.clone(), branch + 12, &[0xff; 4]), "beyond the last"),
-        (changed(ours.clone(), branch + 10, &[1]), "not where it has to be"),
-        (changed(ours.clone(), branch + 24, &[0xff; 8]), "not there"),
+        (changed(ours.clone(), branch + 10, &[1]), "invalid offset or length"),
+        (changed(ours.clone(), branch + 24, &[0xff; 8]), "does not exist"),
         // A branch that is its own child.
         (changed(ours.clone(), branch + 24, &ours[branch..branch + 8]), "used twice"),
     ] {

@@ -1,6 +1,7 @@
-//! ⑤ Changes of access: those of one entry all or none, and never so that a closed cluster has no administrator.
+//! Applies changes to roles, users and tokens.
 //!
-//! They take no part of the quota: who is to make room must get in.
+//! The changes of one entry are atomic, and never leave authentication enabled without an administrator. They are not
+//! checked against the quota, because an operator must be able to log in to free space.
 
 use minicbor::{Decode, Encode};
 
@@ -12,37 +13,42 @@ use crate::operations::check_precondition;
 use crate::record::{Cause, ContentType};
 use crate::txn::Txn;
 
-/// Logins of one user. One more ends the oldest.
+/// The maximum number of logins per user. A further login ends the oldest one.
 pub const LOGINS: usize = 1_000;
 
+/// One change to the authentication and authorization state.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Change {
-    /// Close the cluster, or open it.
+    /// Enable (`true`) or disable authentication.
     #[n(0)]
     Close(#[n(0)] bool),
+    /// Create or replace a role.
     #[n(1)]
     Role(#[n(0)] Box<str>, #[n(1)] Role, #[n(2)] Precondition),
-    /// Another password ends its logins and the tokens that it created for itself.
+    /// Create or replace a user. A new password ends the user's logins and the tokens that it created for itself.
     #[n(2)]
     User(#[n(0)] Box<str>, #[n(1)] User, #[n(2)] Precondition),
-    /// Good for so long from now on. One that is to be new and is there just so stays, so that this can be repeated.
+    /// Create or replace a token, with a TTL that starts now. Creating a token that already exists in identical form
+    /// succeeds without a change, so the request can be retried.
     #[n(3)]
     Token(#[n(0)] Box<str>, #[n(1)] Token, #[n(2)] Option<Millis>, #[n(3)] Precondition),
-    /// A role is taken from all that have it; the tokens of a user go with it.
+    /// Delete a role, user or token. A role is removed from all users and tokens. A user's tokens are deleted with it.
     #[n(4)]
     Remove(#[n(0)] Kind, #[n(1)] Box<str>),
-    /// A token for the user who asks, if its password is still this one.
+    /// Issue a login token for the calling user, provided that this is still its password.
     #[n(5)]
     Login(#[n(0)] Password, #[n(1)] Digest, #[n(2)] Millis),
+    /// End the caller's login that has this digest.
     #[n(6)]
     Logout(#[n(0)] Digest),
-    /// Of the user who asks: if it is still the first, the second.
+    /// Change the calling user's password to the second hash, provided that it is still the first.
     #[n(7)]
     Password(#[n(0)] Password, #[n(1)] Password),
-    /// Nothing, if nobody has a name here yet.
+    /// Changes nothing, but is rejected if any principal exists.
     #[n(8)]
     First,
-    /// Replace the secret of the caller's token: the current secret, the new one, and how long the current one stays valid.
+    /// Replace the secret of the caller's token: the current secret, the new one, and how long the current one stays
+    /// valid.
     #[n(9)]
     Rotate(#[n(0)] Digest, #[n(1)] Digest, #[n(2)] Millis),
     /// Create a token for the calling user: its label, secret and lifetime.
@@ -54,7 +60,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// Whether it concerns only the user who asks.
+    /// Returns whether the change affects only the caller.
     pub(super) fn is_own(&self) -> bool {
         matches!(
             self,
@@ -67,7 +73,8 @@ impl Change {
         )
     }
 
-    /// Whether the state machine accepts it. Level 6 stores any role, so there only the proposing node checks [`Self::level`].
+    /// Whether the state machine accepts the change. Level 6 stores any role, so at that level only the proposing node
+    /// checks [`Self::required_level`].
     pub(crate) fn applies_at(&self, level: Level) -> bool {
         matches!(self, Self::Role(..)) || level >= self.level()
     }
@@ -89,7 +96,8 @@ impl Txn<'_> {
         if changes.iter().all(Change::is_own) {
             return changes.into_iter().try_for_each(|change| apply(self, who, change));
         }
-        // Whether anybody has a certificate is not known here, unless it asks now, or the cluster was left to it before.
+        // The store cannot know who has a client certificate. It assumes one only if the caller is using one now, or if
+        // the cluster already depended on certificates alone.
         let policy = &self.state.policy;
         let (shows_one, is_left_to_one) =
             (policy.has_only_a_name(who), policy.is_closed() && !policy.has_a_way_in());
@@ -161,7 +169,7 @@ fn apply(txn: &mut Txn<'_>, who: &Principal, change: Change) -> Result<(), Denia
     Ok(())
 }
 
-/// The name of the user who asks, if it has this password.
+/// Returns the calling user's name if `password` is its current password.
 fn proven<'w>(txn: &Txn<'_>, who: &'w Principal, password: Password) -> Result<&'w str, Denial> {
     who.user_name().filter(|_| txn.state.policy.password(who) == Some(password)).ok_or(Denial::Stranger)
 }
@@ -206,7 +214,7 @@ fn remove(txn: &mut Txn<'_>, kind: Kind, name: &str) -> Result<(), Denial> {
     Ok(())
 }
 
-/// What the logins of a user begin with.
+/// Returns the key prefix of a user's logins.
 fn logins(user: &str) -> Key {
     Kind::Login.key(user).within(&[&[0]])
 }
@@ -223,7 +231,7 @@ pub(super) fn all<T: for<'b> Decode<'b, ()>>(txn: &Txn<'_>, prefix: Key) -> Vec<
     txn.view().front(prefix).map(|(key, record)| (key.clone(), decoded(&record.value))).collect()
 }
 
-/// Write a key, unless it says this already.
+/// Writes a key, unless it already has this value.
 pub(super) fn keep(txn: &mut Txn<'_>, key: Key, value: &impl Encode<()>) {
     let value = minicbor::to_vec(value).expect("writing to memory cannot fail");
     if txn.get(&key).is_none_or(|record| *record.value != *value) {

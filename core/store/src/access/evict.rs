@@ -1,8 +1,8 @@
-//! ⑤ Removal of waiters that have lost their credentials or a permission. From level 7 on.
+//! Removes waiters that have lost their credentials or a permission. Requires feature level 7.
 //!
 //! Invariant: while authentication is enabled, no action sees a position whose requester may no longer have what it
-//! waits for. So no recipe checks permissions when it grants. All such positions are deleted before anything is granted,
-//! as when sessions end. What is already held is never touched.
+//! waits for. So no recipe checks permissions when it grants. All such positions are deleted before anything is
+//! granted, as when sessions end. What is already held is never touched.
 //!
 //! A change of access costs one lookup per credential that waits, plus the positions of the principals that it changes.
 
@@ -19,7 +19,8 @@ use crate::record::Cause;
 use crate::txn::View;
 
 impl Entry<'_> {
-    /// Record the caller as the requester of the positions that its claim has. A repeated request may have new credentials.
+    /// Record the caller as the requester of the positions that its claim has. A repeated request may have new
+    /// credentials.
     pub(crate) fn record_claim(&mut self, stakes: &[Stake]) {
         let view = self.txn.view();
         // Whether an etcd lock key holds or waits is expensive to find out, and is decided on revocation.
@@ -30,7 +31,7 @@ impl Entry<'_> {
         }
     }
 
-    /// Access has changed in this entry.
+    /// Removes the waiters that lost access through a change to roles, users or tokens in this entry.
     pub(crate) fn evict_revoked(&mut self) {
         if !self.is_enforced() {
             return;
@@ -51,14 +52,15 @@ impl Entry<'_> {
         self.evict(&affected, anonymous);
     }
 
-    /// Log time has moved.
+    /// Checks the waiters whose credentials are due to expire by the current log time.
     pub(crate) fn evict_expired(&mut self) {
         let (requesters, now) = (self.txn.state.waits.0.keys(), self.txn.now());
         let due: Vec<_> = requesters.take_while(|it| it.check_at <= now).cloned().collect();
         self.evict(&due, Vec::new());
     }
 
-    /// The level has reached 7. Positions without an owner stay: an authenticated client may have requested them.
+    /// Records existing waiters when the feature level reaches 7. Positions without an owner stay, because an
+    /// authenticated client may have requested them.
     pub(crate) fn record_earlier_waiters(&mut self) {
         if self.is_enforced() {
             self.record_owners();
@@ -81,7 +83,7 @@ impl Entry<'_> {
             let before = view.attached(session.id).take_while(|key| key.family() < Family::KV);
             before.chain(view.attached(session.id).rev().take_while(|key| key.family() > Family::KV))
         });
-        // Only the claims know of etcd lock keys, and of barrier arrivals without a session.
+        // Only the claim table knows about etcd lock keys, and about barrier arrivals without a session.
         let claimed = self.txn.state.claims.stakes().flat_map(|stake| stake.keys(view));
         let unrecorded = of_recipes.chain(claimed).filter(|key| view.get(&record_key(key)).is_none());
         let mut positions: Vec<Key> =

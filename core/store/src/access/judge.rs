@@ -1,7 +1,8 @@
-//! ⑤ The one check: what each part of an entry needs, and whose a session is.
+//! Decides which permissions each part of a command needs, and who may use a session.
 //!
-//! All parts are judged, those of a branch that is not taken too, by what they name and not by what is there: a denial
-//! tells nothing of the state. A session of somebody else is as one that has ended.
+//! Every part of a command is checked, including a transaction branch that will not run. The check depends on the
+//! names in the command and not on what is stored, so a denial reveals nothing about the state. Another principal's
+//! session appears to have expired.
 
 use super::{Change, Denial, Names, Need, Rights, Verb};
 use crate::command::{Action, Attach, Condition, Operation, Precondition, Principal};
@@ -16,19 +17,19 @@ use crate::txn::View;
 
 type Verdict = Result<(), Refusal>;
 
-/// What is done with a session.
+/// What a caller wants to do with a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Use {
-    /// See it, with all that it holds.
+    /// Inspect the session and everything that it holds.
     Look,
-    /// Take something in its name, or give it back.
+    /// Acquire or release something with the session.
     Claim,
-    /// Keep it alive, with all that it holds.
+    /// Keep the session alive, and with it everything that it holds.
     Renew,
     Close,
 }
 
-/// Somebody's rights, and the state in which they are asked for.
+/// Checks one principal's rights against a view of the state.
 #[derive(Clone, Copy)]
 pub struct Judge<'a> {
     pub view: View<'a>,
@@ -51,26 +52,27 @@ impl<'a> Judge<'a> {
     }
 }
 
-#[allow(clippy::missing_errors_doc, reason = "each answers the refusal of what is not allowed")]
+#[allow(clippy::missing_errors_doc, reason = "each method returns the rejection for what is not allowed")]
 impl Judge<'_> {
     pub fn need(self, need: Need) -> Verdict {
         if self.rights.allow(&need) { Ok(()) } else { Err(Denial::Lacks(need).into()) }
     }
 
-    /// For what shows what it changes.
+    /// Requires both `verb` and `read`, for an operation whose response reveals what it changes.
     pub fn shown(self, verb: Verb, names: Names) -> Verdict {
         self.need(verb.on(names.clone()))?;
         self.need(Verb::Read.on(names))
     }
 
-    /// One that does not live is left to whatever names it.
+    /// Checks access to a session by ID. An unknown session passes, and the operation that names it handles that case.
     pub fn session(self, id: SessionId, how: Use) -> Verdict {
         self.view.session(id).map_or(Ok(()), |session| self.uses(&session, how))
     }
 
-    /// A session can be used by its owner, and by principals that have a rule for it. A session from before authentication
-    /// was enabled has no owner until it is [adopted](Self::adopts). Any principal that may have all that it holds can use
-    /// it. While it holds nothing, only its ID protects it, so it cannot be listed, read or closed without a rule.
+    /// A session can be used by its owner, and by principals that have a rule for it. A session from before
+    /// authentication was enabled has no owner until it is [adopted](Self::adopts). Any principal that may have all
+    /// that it holds can use it. While it holds nothing, only its ID protects it, so it cannot be listed, read or
+    /// closed without a rule.
     pub fn uses(self, session: &Session, how: Use) -> Verdict {
         let is_own = session.owner == *self.who;
         if self.rights.is_admin() || (is_own && how != Use::Renew) {
@@ -96,8 +98,8 @@ impl Judge<'_> {
         if may { Ok(()) } else { Err(Refusal::SessionExpired(session.id)) }
     }
 
-    /// Whether a logged renewal makes this principal the session's owner. One that may use the session by a rule, such as
-    /// an administrator, renews it for another client and does not take it over.
+    /// Whether a logged renewal makes this principal the session's owner. One that may use the session by a rule, such
+    /// as an administrator, renews it for another client and does not take it over.
     #[must_use]
     pub fn adopts(self, session: &Session) -> bool {
         !session.owner.is_known() && self.view.level() >= Level::SEVEN && !self.has_rule(Verb::Write, session)
@@ -107,10 +109,10 @@ impl Judge<'_> {
         self.rights.allow(&verb.on(Names::One(Key::new(Family::SESSION, session.owner.0.as_bytes()))))
     }
 
-    /// Whether all that hangs on a session may be held, or only be seen.
+    /// Checks that the principal may hold everything attached to a session, or only read it if `read_only` is set.
     pub fn holds(self, id: SessionId, only_looks: bool) -> Verdict {
         let need = |need: Need| self.need(if only_looks { Verb::Read.on(need.names) } else { need });
-        // A lease may have any number of keys, and mostly has them under one rule.
+        // A lease can have any number of keys, and one rule usually covers them all, so try the whole range first.
         let mut keys = self.view.attached_under(id, &[Family::KV.0]);
         let all =
             keys.next().zip(keys.next_back()).map(|(first, last)| (first.clone(), last.within(&[&[0]])));
@@ -130,14 +132,14 @@ impl Judge<'_> {
         }
     }
 
-    /// A session that is handed something: its owner must be allowed to have it.
+    /// Checks that the owner of a session that receives a transfer is allowed to hold `names`.
     pub fn heir(self, id: SessionId, names: Names) -> Verdict {
         let Some(session) = self.view.session(id).filter(|it| it.owner.is_known()) else { return Ok(()) };
         let may = self.view.may(&session.owner, &Verb::Write.on(names));
         if may { Ok(()) } else { Err(Refusal::SessionExpired(id)) }
     }
 
-    /// Judge a command. Its conditions on sessions that it may not see become such as do not hold.
+    /// Authorizes a command. Conditions on sessions that the principal may not see are rewritten to be false.
     pub fn command(self, guards: &mut [Condition], action: &mut Action) -> Verdict {
         self.conditions(guards)?;
         match action {
@@ -219,7 +221,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Also for one that only reads, and never enters the log.
+    /// Authorizes an etcd transaction. Also used for read-only transactions, which never enter the log.
     pub fn etcd(self, transaction: &etcd::Transaction) -> Verdict {
         transaction.compares.iter().try_for_each(|it| self.need(Verb::Read.on(it.keys.names())))?;
         transaction.then.iter().chain(&transaction.otherwise).try_for_each(|step| match step {
@@ -236,7 +238,7 @@ impl Judge<'_> {
 }
 
 impl Keys {
-    /// As rules see them.
+    /// Converts the range to the form that rules are checked against.
     #[must_use]
     pub fn names(&self) -> Names {
         match self {

@@ -1,4 +1,6 @@
-//! An index over the keys of access: who is known, by what, and with which rights. Says nothing that the keys do not say.
+//! An in-memory index of principals, their credentials and their rights.
+//!
+//! It is derived entirely from the keys of [`ResourceType::AUTH`] and the sizes of the other keys.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,37 +13,39 @@ use crate::ids::{Family, Key, Timestamp};
 use crate::mvcc::Keys;
 use crate::record::Record;
 
+/// The expiry time of a credential that does not expire.
 pub const NEVER: Timestamp = Timestamp(u64::MAX);
 
-/// Whom a token speaks for.
+/// The principal that a token authenticates, and the token's expiry.
 #[derive(Debug, Clone)]
 pub struct Bearer {
     pub principal: Principal,
     pub expires: Option<Timestamp>,
-    /// From when on the client is warned of the expiry. A login is never warned.
+    /// When to start warning the client about the expiry. `None` for logins.
     pub warn_from: Option<Timestamp>,
-    /// Where the token lies.
+    /// The key under which the token is stored.
     pub key: Key,
 }
 
-/// A user, or a token with roles of its own.
+/// A user, or a token that has its own roles.
 struct Holder {
     roles: Vec<Box<str>>,
     password: Option<Password>,
     expires: Option<Timestamp>,
-    /// Those of all that are [`Alike`], at hand.
+    /// A cached pointer to the rights in this principal's [`SharedRights`].
     rights: OnceLock<Arc<Rights>>,
 }
 
-/// What all have in common who have the same roles.
+/// The rights shared by all principals that have the same roles.
 #[derive(Default)]
 struct Alike {
     holders: usize,
-    /// Worked out when they are first asked for. They are others, by their address, once anything of them has changed.
+    /// Computed on first use. Any change to one of the roles leads to a new allocation, so comparing pointers detects
+    /// it.
     rights: OnceLock<Arc<Rights>>,
 }
 
-/// One state of a [`Policy`]: what was found in it is so for as long as the policy has an equal one.
+/// Identifies one state of a [`Policy`]. A cached result stays valid while the policy's version equals this one.
 #[derive(Debug, Clone, Default)]
 pub struct Edition(Arc<()>);
 
@@ -51,12 +55,12 @@ impl PartialEq for Edition {
     }
 }
 
-/// See the module.
+/// The roles, users and tokens of the cluster, indexed for authentication and authorization.
 pub struct Policy {
     edition: Edition,
     is_closed: bool,
     roles: BTreeMap<Box<str>, Role>,
-    /// The roles of administrators.
+    /// The names of the roles that make a principal an administrator.
     ruling: BTreeSet<Box<str>>,
     holders: BTreeMap<Principal, Holder>,
     alike: BTreeMap<Vec<Box<str>>, Alike>,
@@ -92,7 +96,7 @@ impl Policy {
         self.is_closed
     }
 
-    /// Whether nobody has a name here.
+    /// Returns whether no principal exists.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.holders.is_empty()
@@ -119,7 +123,8 @@ impl Policy {
         self.holders.get(who)?.password
     }
 
-    /// Until when it proves this principal, if it does; [`NEVER`] if it does not expire.
+    /// Returns the time until which `credential` authenticates `who`, or `None` if it does not. The time is [`NEVER`]
+    /// for a credential that does not expire.
     #[must_use]
     pub fn proves(&self, basis: &Basis, who: &Principal) -> Option<Timestamp> {
         match basis {
@@ -135,13 +140,13 @@ impl Policy {
         names.filter_map(|name| Some((&**name, self.roles.get(name)?)))
     }
 
-    /// What lies under the names that a role may write, if it has a limit of that.
+    /// Returns the bytes stored under the names that a role may write, if the role has a byte limit.
     #[must_use]
     pub fn bytes_of(&self, role: &str) -> Option<u64> {
         self.tallies.of(role)
     }
 
-    /// What somebody may do; `None` of a stranger to a cluster that is closed.
+    /// Returns a principal's rights, or `None` if authentication is enabled and the principal is unknown or expired.
     #[must_use]
     pub fn rights(&self, who: &Principal, now: Timestamp) -> Option<&Arc<Rights>> {
         if !self.is_closed || &*who.0 == CLUSTER {
@@ -150,7 +155,8 @@ impl Policy {
         self.configured_rights(who, now)
     }
 
-    /// What the principal's roles allow, whether or not authentication is enabled. `None` if it is unknown or has expired.
+    /// What the principal's roles allow, whether or not authentication is enabled. `None` if it is unknown or has
+    /// expired.
     #[must_use]
     pub fn configured_rights(&self, who: &Principal, now: Timestamp) -> Option<&Arc<Rights>> {
         let holder = self.holders.get(who).filter(|it| it.expires.is_none_or(|end| now < end))?;
@@ -163,14 +169,14 @@ impl Policy {
         self.holders.get(who).is_some_and(|it| it.roles.iter().any(|role| self.ruling.contains(role)))
     }
 
-    /// Whether an administrator has a password, or a token that does not expire.
+    /// Returns whether some administrator has a password or a token that does not expire.
     pub(super) fn has_a_way_in(&self) -> bool {
         let by_password = self.holders.iter().filter(|(_, it)| it.password.is_some()).map(|(who, _)| who);
         let by_token = self.bearers.values().filter(|it| it.expires.is_none()).map(|it| &it.principal);
         by_password.chain(by_token).any(|who| self.is_admin(who))
     }
 
-    /// Whether it is a user who can have come by nothing but a certificate.
+    /// Returns whether `who` is a user without a password or token, which can only have used a client certificate.
     pub(super) fn has_only_a_name(&self, who: &Principal) -> bool {
         self.holders.get(who).is_some_and(|it| it.password.is_none())
             && !self.bearers.values().any(|it| it.principal == *who)
@@ -180,7 +186,7 @@ impl Policy {
         self.holders.keys().any(|who| who.user_name().is_some() && self.is_admin(who))
     }
 
-    /// Refuse more bytes to whoever has a role that has no room for them.
+    /// Rejects a write of `bytes` if it would exceed the byte limit of one of the principal's roles.
     pub(crate) fn make_room(&self, who: &Principal, bytes: u64) -> Result<(), Denial> {
         if self.tallies.is_empty() || !self.is_closed {
             return Ok(());
@@ -191,7 +197,7 @@ impl Policy {
         full.map_or(Ok(()), |most| Err(Denial::Limit("bytes".into(), most)))
     }
 
-    /// Of keys that were there before it.
+    /// Builds the index from existing keys.
     pub(crate) fn of(keys: &Keys) -> Self {
         let mut policy = Self::default();
         for (key, record) in keys.front(Key::new(Family::ACCESS, &[])) {
@@ -200,7 +206,7 @@ impl Policy {
         policy
     }
 
-    /// Follow a change of one key, which `keys` has already.
+    /// Updates the index after one key has changed. `keys` already includes the change.
     pub(crate) fn replaced(
         &mut self,
         key: &Key,
@@ -215,7 +221,7 @@ impl Policy {
         }
     }
 
-    /// A key of the family.
+    /// Updates the index for a key of [`ResourceType::AUTH`].
     fn take(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>, keys: &Keys) {
         let Some((kind, name)) = Kind::of(key) else { return };
         let value = record.map(|record| &*record.value);

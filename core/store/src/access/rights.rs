@@ -1,9 +1,9 @@
-//! What one principal may do: the rules of all its roles, as ranges that are searched.
+//! Merges the rules of a principal's roles into sorted key ranges that can be searched quickly.
 
 use super::{Limits, Names, Need, Role, Rule, Verb};
 use crate::ids::{Family, Key};
 
-/// Ranges of keys in order, none touching another.
+/// Sorted, half-open key ranges that neither overlap nor touch.
 #[derive(Debug, Default)]
 pub(super) struct Spans(pub Vec<(Key, Key)>);
 
@@ -21,7 +21,7 @@ impl Spans {
         Self(spans)
     }
 
-    /// The end of the last one that does not begin behind a key.
+    /// Returns the end of the last range that starts at or before `key`.
     fn end_of(&self, key: &Key) -> Option<&Key> {
         self.0[..self.0.partition_point(|(start, _)| start <= key)].last().map(|(_, end)| end)
     }
@@ -32,18 +32,18 @@ impl Spans {
     }
 }
 
-/// See the module.
+/// The effective permissions and limits of one principal, combined from all of its roles.
 #[derive(Debug, Default)]
 pub struct Rights {
     is_admin: bool,
     by_verb: [Spans; Verb::ALL.len()],
     writes_blindly: bool,
-    /// Of each the greatest that one of its roles has. Bytes are counted by role, and not here.
+    /// For each limit, the highest value that one of the roles sets. `bytes` is always `None`: it is tracked per role.
     pub limits: Limits,
 }
 
 impl Rights {
-    /// Of everybody in a cluster that is open.
+    /// Unrestricted rights, which every client has while authentication is disabled.
     #[must_use]
     pub fn all() -> Self {
         Self { is_admin: true, ..Self::default() }
@@ -78,13 +78,13 @@ impl Rights {
         self.is_admin
     }
 
-    /// Whether there is a name that may be written and not read.
+    /// Returns whether some name may be written but not read.
     #[must_use]
     pub fn writes_blindly(&self) -> bool {
         self.writes_blindly
     }
 
-    /// Whether every name that it asks for is allowed, by one rule or by several.
+    /// Returns whether all names in `permission` are allowed, by one rule or by several together.
     #[must_use]
     pub fn allow(&self, need: &Need) -> bool {
         self.is_admin || self.by_verb[need.verb as usize].cover(&need.names)

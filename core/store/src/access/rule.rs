@@ -1,21 +1,22 @@
-//! A rule, and what it is asked for: verbs on names of a family.
+//! Defines rules and the permissions that are checked against them. Both apply verbs to names of one resource type.
 
 use minicbor::{Decode, Encode};
 
 use crate::ids::{Family, Key};
 
+/// A class of operations that a rule can allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Verb {
-    /// Also to list, to watch and to wait.
+    /// Read, list, watch and wait.
     #[n(0)]
     Read,
     #[n(1)]
     Write,
-    /// Take from others what they hold.
+    /// Take away what other clients hold.
     #[n(2)]
     Break,
-    /// Throw an object away, or what is in it.
+    /// Delete an object or its contents.
     #[n(3)]
     Purge,
     #[n(4)]
@@ -57,20 +58,20 @@ impl FromIterator<Verb> for Verbs {
     }
 }
 
-/// Names of one family, each as a key: the byte of the family, then the name as callers say it.
+/// A set of names within one resource type. Each is given as a key: the type byte, then the name as clients write it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Names {
     #[n(0)]
     One(#[n(0)] Key),
     #[n(1)]
     Prefix(#[n(0)] Key),
-    /// From one on, before another; `None` is the end of the family.
+    /// From the first name (inclusive) to the second (exclusive). `None` is the end of the resource type.
     #[n(2)]
     Range(#[n(0)] Key, #[n(1)] Option<Key>),
 }
 
 impl Names {
-    /// Every name of a family.
+    /// All names of a resource type.
     #[must_use]
     pub fn all(family: Family) -> Self {
         Self::Prefix(Key::new(family, &[]))
@@ -82,7 +83,7 @@ impl Names {
         first
     }
 
-    /// The first key behind them.
+    /// Returns the exclusive upper bound of the set.
     #[must_use]
     pub fn end(&self) -> Key {
         let first = self.first();
@@ -90,13 +91,13 @@ impl Names {
         match self {
             Self::One(_) => first.within(&[&[0]]),
             Self::Prefix(_) => Key::after_prefix(first.as_bytes()).unwrap_or(last),
-            // An end before the start leaves nothing, and still asks for the start.
+            // A range that ends before its start is empty, but still requires permission for the start.
             Self::Range(_, Some(end)) => end.clone().min(last).max(first.within(&[&[0]])),
             Self::Range(_, None) => last,
         }
     }
 
-    /// The same names in another family.
+    /// Returns the same names in another resource type.
     #[must_use]
     pub fn of(&self, family: Family) -> Self {
         let moved = |key: &Key| Key::new(family, key.name());
@@ -108,18 +109,18 @@ impl Names {
     }
 }
 
-/// What a role allows.
+/// A rule of a role. It allows some verbs on a set of names.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Rule {
     #[n(0)]
     pub verbs: Verbs,
-    /// In one family, or in [`Family::ANY`].
+    /// Names in one resource type, or in [`ResourceType::ANY`].
     #[n(1)]
     pub names: Names,
 }
 
 impl Rule {
-    /// The rule of administrators.
+    /// The rule that makes a principal an administrator.
     #[must_use]
     pub fn everything() -> Self {
         Self { verbs: Verbs::default().with(Verb::Admin), names: Names::all(Family::ANY) }
@@ -129,8 +130,8 @@ impl Rule {
         self.verbs.has(verb) || self.verbs.has(Verb::Admin)
     }
 
-    /// Its names, family by family. Sessions and the cluster have no names that a team chooses: only a rule for all
-    /// names reaches them.
+    /// Expands the rule's names to one set per resource type. Teams do not choose the names of sessions or of the
+    /// cluster, so a wildcard rule includes those two types only if it covers all names.
     pub(super) fn spread(&self) -> Vec<Names> {
         if self.names.first().family() != Family::ANY {
             return vec![self.names.clone()];
@@ -145,7 +146,7 @@ impl Rule {
     }
 }
 
-/// What a call must be allowed.
+/// A permission that a request requires: one verb on a set of names.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Need {
     #[n(0)]
@@ -162,7 +163,7 @@ impl Verb {
 }
 
 impl Need {
-    /// To be an administrator.
+    /// The permission that only administrators have.
     #[must_use]
     pub fn everything() -> Self {
         Verb::Admin.on(Names::all(Family::ANY))
@@ -171,7 +172,7 @@ impl Need {
 
 /// A part of administration that a role can have without `admin *`.
 ///
-/// Each is a name in [`Family::ACCESS`], which no wildcard rule reaches.
+/// Each is a name in [`ResourceType::AUTH`], which no wildcard rule covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Privilege {
     /// Save a backup.

@@ -1,4 +1,5 @@
-//! ⑤ Token changes that need no administrator: rotating one's own token, and a user's tokens for itself. From level 7 on.
+//! Applies token changes that need no administrator: rotating one's own token, and creating or revoking a user's own
+//! tokens. Requires feature level 7.
 //!
 //! Neither creates a principal, so roles, limits and sessions stay the same. Both secrets of a rotated token are in one
 //! record, so revoking or replacing the token ends both.
@@ -31,8 +32,8 @@ fn check_unused(txn: &Txn<'_>, digest: &Digest) -> Result<(), Denial> {
     txn.state.policy.bearer(digest).map_or(Ok(()), |_| Err(Denial::Other(Kind::Login, "".into())))
 }
 
-/// An access token must not create or revoke its user's other tokens. The node that takes the request checks this too, but
-/// its state may be older: a rotation can remove a secret and bring it back.
+/// An access token must not create or revoke its user's other tokens. The node that receives the request checks this
+/// too, but its state may be older: a rotation can remove a secret and bring it back.
 fn check_no_access_token(txn: &Txn<'_>) -> Result<(), Denial> {
     let Some(Basis::Token(digest)) = &txn.state.basis else { return Ok(()) };
     match txn.state.policy.bearer(digest).and_then(|it| Kind::of(&it.key)) {

@@ -1,4 +1,4 @@
-//! The bytes that lie under the names of each role that has a limit of them.
+//! Tracks how many bytes are stored under the writable names of each role that has a byte limit.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,7 +12,7 @@ use crate::steps::step;
 
 struct Tally {
     spans: Spans,
-    /// Its index in [`Tallies::bytes`].
+    /// The role's index in [`UsageByRole::bytes`].
     slot: usize,
 }
 
@@ -21,7 +21,7 @@ pub(super) struct Tallies {
     by_role: BTreeMap<Box<str>, Tally>,
     bytes: Vec<u64>,
     free_slots: Vec<usize>,
-    /// From each key up to the next: the slots that count it, in ascending order. Neighbours differ.
+    /// For the keys from each entry up to the next: the slots that count them, ascending. Adjacent entries differ.
     counting: BTreeMap<Key, Vec<usize>>,
 }
 
@@ -34,7 +34,7 @@ impl Tallies {
         self.by_role.get(role).map(|tally| self.bytes[tally.slot])
     }
 
-    /// A role was changed or removed. Touches only the ranges of that role.
+    /// Updates the usage after a role was changed or removed. Touches only the ranges of that role.
     pub fn set(&mut self, name: &str, role: Option<&Role>, keys: &Keys) {
         let spans = role.filter(|role| role.limits.bytes.is_some()).map(|role| {
             let written = role.rules.iter().filter(|rule| rule.allows(Verb::Write));
@@ -83,7 +83,7 @@ impl Tallies {
         self.counting.range::<Key, _>(..border).next_back().map_or(&[], |(_, slots)| slots)
     }
 
-    /// Follow a change of one key.
+    /// Updates the usage after one key has changed.
     pub fn replaced(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
         let Some((_, slots)) = self.counting.range::<Key, _>(..=key).next_back() else { return };
         let size = |record: Option<&Record>| record.map_or(0, |record| mvcc::size(key, record.value.len()));
@@ -94,8 +94,8 @@ impl Tallies {
     }
 }
 
-/// The keys of objects by these names: those of a recipe begin with the name and a zero. What an object gives up lies
-/// beside it, and stays its own.
+/// Maps object names to the keys that store them. A recipe's keys start with the object's name and a zero byte. Its
+/// dead letters are stored under `NAME.dead` and count towards the same object.
 fn stored(names: Names) -> Vec<Names> {
     match names {
         Names::One(key) if key.family() != Family::KV => {

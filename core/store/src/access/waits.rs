@@ -1,7 +1,8 @@
-//! Who requested each position in a wait queue. From level 7 on.
+//! Records who requested each position in a wait queue. Requires feature level 7.
 //!
-//! Each position that a user or token requested has a record: a key of [`Family::WAITERS`], named after the position's
-//! key and deleted with it. Anonymous requests leave no record, so a cluster without credentials pays nothing.
+//! Each position that a user or token requested has a record: a key of [`ResourceType::WAITERS`], named after the
+//! position's key and deleted with it. Anonymous requests leave no record, so a cluster without credentials pays
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,12 +29,12 @@ pub(super) struct Requester {
     pub basis: Option<Basis>,
 }
 
-/// An index over the records, in the order of [`Requester::check_at`].
+/// An index over the records, in the order of [`WaiterCredentials::check_at`].
 #[derive(Default)]
 pub(crate) struct Waits(pub(super) BTreeMap<Requester, BTreeSet<Key>>);
 
 impl Waits {
-    /// Follow a change of one key.
+    /// Updates the index after one key has changed.
     pub fn replaced(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
         if key.family() != Family::WAITERS {
             return;
@@ -84,8 +85,8 @@ pub(super) fn record_key(position: &Key) -> Key {
 }
 
 impl Txn<'_> {
-    /// The caller of this entry waits at `position`. The position is removed if the caller's credentials end, or if it
-    /// loses a permission that [`crate::Program::awaited`] names.
+    /// Records that the caller of this entry waits at `position`. The position is removed if the caller's credentials
+    /// end, or if it loses a permission that [`crate::Program::awaited`] names.
     pub fn record_waiter(&mut self, position: &Key) {
         if self.state.level >= Level::SEVEN && self.who.is_known() {
             let (principal, basis) = (self.who.clone(), self.state.basis);
@@ -94,8 +95,8 @@ impl Txn<'_> {
         }
     }
 
-    /// The same for a position that this entry's caller did not request. The owner of its session counts as the
-    /// requester, and is checked before the next entry.
+    /// Like [`Self::record_waiter`], for a position that this entry's caller did not request. The owner of its session
+    /// counts as the requester, and is checked before the next entry.
     pub fn record_owner_as_waiter(&mut self, position: &Key) {
         if let Some(principal) = self.owner_of(position).filter(|_| self.state.level >= Level::SEVEN) {
             self.set_requester(position, &Requester { check_at: self.now(), principal, basis: None });

@@ -1,6 +1,6 @@
-//! ⑤ The steps of a claim, and its end with its stake.
+//! Applies the steps of a claim, and ends claims when their resource no longer exists.
 
-#![allow(clippy::similar_names, reason = "a stake in the state: both are words of the glossary")]
+#![allow(clippy::similar_names, reason = "the similar names are distinct glossary terms")]
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use crate::reply::{Outcome, Refusal, Reply};
 use crate::store::{State, Store};
 use crate::txn::View;
 
-/// So many requests of one claim are told apart. Older ones count as answered.
+/// The number of requests per claim that are tracked individually. Older ones are treated as having had a response.
 const REQUESTS: usize = 32;
 
 type Answer = Result<Outcome, Refusal>;
 
-/// Take one step. `run` does an operation whole or not at all.
+/// Applies one step of a claim. `run` must apply an operation atomically.
 pub(crate) fn take_step(
     state: &mut State,
     program: &dyn Program,
@@ -38,7 +38,7 @@ pub(crate) fn take_step(
     let all = |test: &dyn Fn(&[Asker]) -> bool| stakes.iter().all(|stake| test(state.claims.askers(stake)));
     let is_last = match step {
         Step::Ask => return ask(state, program, asker, stakes, does_something, run),
-        // Without a session nothing ends the claim of a process that has died: its successor speaks for both.
+        // Without a session, nothing ends the claim of a crashed process, so the latest requester decides for all.
         Step::Withdraw | Step::Release if stakes.iter().all(|stake| stake.session.is_none()) => {
             all(&|askers| askers.last().is_some_and(goes))
         }
@@ -48,7 +48,7 @@ pub(crate) fn take_step(
         _ if Flaw::ReleaseForOthers.is_on() => all(&|askers| askers.iter().any(goes)),
         Step::Abandon | Step::Release => all(&|askers| !askers.is_empty() && askers.iter().all(goes)),
     };
-    // The askers stay as long as the stake does: a withdrawal that comes after the grant leaves both.
+    // Requesters stay as long as the resource does. A withdrawal that arrives after the grant removes neither.
     if is_last && does_something {
         return run(state);
     }
@@ -75,7 +75,7 @@ fn ask(
         if stake.is_there(View::of(state), program) {
             check_room(state.claims.askers(stake), asker.claim)?;
         } else {
-            // Keys that are over may lie there for a moment longer, and their askers with them.
+            // The keys of an ended resource can remain until they are cleaned up, and so can its requesters.
             end_stake(state, stake, None);
             were_there = false;
         }
@@ -89,14 +89,14 @@ fn ask(
     let outcome = run(state)?;
     for stake in stakes {
         if !stake.is_there(View::of(state), program) {
-            // Over as soon as it was made: the last to come to a cyclic barrier.
+            // The resource ended as soon as it was created, for example for the last arrival at a cyclic barrier.
             end(state, &stake, asker.claim);
             continue;
         }
         let is_older = were_there && does_something;
         state.claims.change(&stake, |askers| {
             if is_older && askers.is_empty() {
-                // A transaction or a transfer made it, for somebody who is not written down.
+                // A transaction or a transfer created the resource, for a requester that was not recorded.
                 askers.push(Asker { claim: ClaimId::UNNAMED, request: None });
             }
             join(askers, asker);
@@ -112,7 +112,7 @@ fn check_room(askers: &[Asker], claim: ClaimId) -> Result<(), Refusal> {
     Err(Refusal::OutOfBounds("claims_per_hold".into(), CLAIMS as u64, askers.len() as u64 + 1))
 }
 
-/// Behind all others.
+/// Adds a requester at the end of the list, or moves it there.
 fn join(askers: &mut Vec<Asker>, asker: Asker) {
     askers.retain(|other| *other != asker);
     if askers.iter().filter(|other| other.claim == asker.claim).count() >= REQUESTS {
@@ -122,15 +122,15 @@ fn join(askers: &mut Vec<Asker>, asker: Asker) {
     askers.push(asker);
 }
 
-/// End the claims on all stakes whose last key the newest revision took. `spared` may be made again: it was the server
-/// that took it back.
+/// Ends the claims on every resource whose last key the newest revision removed. The claim `spared` may be made again,
+/// because the server withdrew it and the client did not.
 pub(crate) fn end_stakes(state: &mut State, program: &dyn Program, spared: Option<ClaimId>) {
     if state.claims.is_empty() {
         return;
     }
     let Some(change) = state.history.change(state.revision).cloned() else { return };
     for event in &change.events {
-        // Of users' keys only those with a lease can be stakes: places in etcd's lines.
+        // A plain key can be a claimed resource only if it has a lease, as a position in an etcd wait queue.
         let may_be_stake =
             |previous: &&Arc<Record>| event.key.family() != Family::KV || previous.session.is_some();
         let Some(previous) = event.previous.as_ref().filter(may_be_stake) else { continue };
@@ -143,7 +143,7 @@ pub(crate) fn end_stakes(state: &mut State, program: &dyn Program, spared: Optio
     }
 }
 
-/// The store has removed `key`. If that was the last key of a stake, its claims may be made again under the same names.
+/// Call after the store has removed `key`. If that was a resource's last key, its claim names may be used again.
 pub(crate) fn forget_stake(state: &mut State, program: &dyn Program, session: Option<SessionId>, key: &Key) {
     if let Some(stake) = state.claims.stake_of(session, key)
         && !stake.is_there(View::of(state), program)
@@ -160,7 +160,7 @@ fn end_stake(state: &mut State, stake: &Stake, spared: Option<ClaimId>) {
     }
 }
 
-/// Remember that a name is over. Of a session that has ended nothing can be claimed anyway.
+/// Records that a named claim has ended. This is skipped if its session has ended, since that can claim nothing.
 fn end(state: &mut State, stake: &Stake, claim: ClaimId) {
     if let Some((principal, name)) = remembered_as(stake, claim)
         && stake.session.is_none_or(|session| state.sessions.get(session).is_some())
@@ -175,7 +175,7 @@ fn has_ended(state: &State, stake: &Stake, claim: ClaimId) -> bool {
         .is_some_and(|(principal, name)| state.replies.answer(&principal, &name, &Action::Noop).is_some())
 }
 
-/// The end of a named claim lies among the replies, under the empty principal, which no caller is.
+/// Returns the idempotency key that marks a named claim as ended. It uses the empty principal, which no caller has.
 fn remembered_as(stake: &Stake, claim: ClaimId) -> Option<(Principal, Idempotency)> {
     (claim != ClaimId::UNNAMED).then(|| {
         let name = xxhash_rust::xxh3::xxh3_128_with_seed(&stake.row_key(), claim.0);
@@ -184,7 +184,7 @@ fn remembered_as(stake: &Stake, claim: ClaimId) -> Option<(Principal, Idempotenc
 }
 
 impl Stake {
-    /// The keys that it has now.
+    /// Returns the keys that currently make up the resource.
     pub(crate) fn keys<'a>(&'a self, view: View<'a>) -> Vec<&'a Key> {
         match self.session {
             Some(session) if self.is_prefix => view.attached_under(session, self.key.as_bytes()).collect(),
@@ -209,13 +209,13 @@ impl Stake {
 }
 
 impl Store {
-    /// Whether the session has this of the object.
+    /// Returns whether the resource currently exists.
     #[must_use]
     pub fn has_stake(&self, stake: &Stake) -> bool {
         stake.is_there(self.view(), &*self.program)
     }
 
-    /// Who has asked for a stake and not given up, the latest last.
+    /// Returns the requesters that still want a resource, oldest first.
     #[must_use]
     pub fn askers(&self, stake: &Stake) -> &[Asker] {
         self.state.claims.askers(stake)

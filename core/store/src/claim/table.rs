@@ -1,4 +1,4 @@
-//! The askers of each stake, and their rows in a checkpoint: one a stake, behind those of the remembered replies.
+//! Stores the requesters of each claimed resource. A checkpoint has one row per resource, after the stored replies.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,20 +7,22 @@ use super::{Asker, Stake};
 use crate::idempotency::{Saved, SavedRow};
 use crate::ids::{Key, SessionId};
 
-/// Begins the keys of these rows. Then: the session or 0 (8 bytes, big endian), 1 for a prefix or 0, the key.
+/// The prefix of the row keys. It is followed by the session or 0 (8 bytes, big endian), 1 for a prefix or 0, and the
+/// key.
 const PREFIX: [u8; 3] = [0xff, 0xff, 2];
 
 #[derive(Default)]
 pub(crate) struct Claims {
     rows: BTreeMap<Stake, Row>,
-    /// What the checkpoint has otherwise. A stake that comes and goes between two checkpoints leaves nothing here.
+    /// Resources that differ from the checkpoint. One that is created and removed between two checkpoints is not
+    /// listed.
     unsaved: BTreeSet<Stake>,
 }
 
 struct Row {
     /// Never empty.
     askers: Vec<Asker>,
-    /// The checkpoint has a row for this stake.
+    /// Whether the checkpoint has a row for this resource.
     is_saved: bool,
 }
 
@@ -37,7 +39,7 @@ impl Claims {
         self.rows.get(stake).map_or(&[], |row| &row.askers)
     }
 
-    /// The stake that a key belonged to while it was attached so.
+    /// Returns the resource that `key` belonged to while it was attached to `session`.
     pub fn stake_of(&self, session: Option<SessionId>, key: &Key) -> Option<Stake> {
         let mut wanted = Stake { session, is_prefix: true, key: key.clone() };
         let (before, _) = self.rows.range(..=&wanted).next_back().filter(|(it, _)| it.session == session)?;
@@ -52,7 +54,7 @@ impl Claims {
         let was_unsaved = !self.unsaved.insert(stake.clone());
         let row = match self.rows.entry(stake.clone()) {
             Entry::Occupied(row) => row.into_mut(),
-            // What is not here and differs from the checkpoint is still there.
+            // A resource that is absent here but listed as unsaved still has its row in the checkpoint.
             Entry::Vacant(row) => row.insert(Row { askers: Vec::with_capacity(1), is_saved: was_unsaved }),
         };
         change(&mut row.askers);
@@ -71,7 +73,7 @@ impl Claims {
         row.askers
     }
 
-    /// What came and went since the last call, in the order of the keys.
+    /// Returns the rows to write or remove since the last call, in key order.
     pub fn take_rows(&mut self) -> impl Iterator<Item = SavedRow> {
         std::mem::take(&mut self.unsaved).into_iter().map(|stake| {
             let saved = self.rows.get_mut(&stake).map(|row| {
@@ -82,12 +84,12 @@ impl Claims {
         })
     }
 
-    /// All there is, in the order of the keys.
+    /// Returns all rows in key order.
     pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Saved)> {
         self.rows.iter().map(|(stake, row)| (stake.row_key(), row.saved()))
     }
 
-    /// Take a row of a checkpoint; `None` if it is none of these.
+    /// Loads a row of a checkpoint. Returns `None` if it is not a valid claim row.
     pub fn load(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let (session, rest) = key.strip_prefix(&PREFIX)?.split_first_chunk()?;
         let (is_prefix, key) = rest.split_first()?;
@@ -114,7 +116,7 @@ impl Stake {
     }
 }
 
-/// Whether a row of the table of replies is one of these.
+/// Returns whether a row in the replies table is a claim row.
 pub(crate) fn is_ours(key: &[u8]) -> bool {
     key.starts_with(&PREFIX)
 }

@@ -1,7 +1,7 @@
-//! Leases: sessions whose rows have revision 0 and are in no change.
+//! Implements etcd leases as sessions whose records have revision 0 and are not part of any change.
 //!
-//! etcd's programs count on it that only keys take revisions. So a lease is in neither the history nor the hash of a
-//! revision, and what would learn of it from the history learns it here: the checkpoint, and the leader's clock.
+//! etcd clients rely on only key changes using revisions. So leases are in neither the history nor the state hash. The
+//! checkpoint and the leader's expiry timers, which otherwise follow the history, learn about leases from this module.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::reply::Refusal;
 use crate::session::{self, Session};
 use crate::txn::Txn;
 
-/// Beginnings and ends that are kept for the leader, who looks ten times a second.
+/// The number of lease events that are buffered for the leader, which polls ten times per second.
 const RECENT: usize = 16_384;
 
-/// Whether it is the row of a lease.
+/// Returns whether the record belongs to a lease.
 #[must_use]
 pub fn is_lease(record: &Record) -> bool {
     record.mod_revision == Revision(0)
@@ -36,7 +36,8 @@ pub(super) fn grant(txn: &mut Txn<'_>, who: &Principal, id: SessionId, ttl: Mill
     }
     txn.check_sessions()?;
     let session = Session::opened(&OpenSession::new(id, ttl), who.clone(), txn.now(), false);
-    // Clients choose ids, also again: the expiry of a lease before this one must not name it.
+    // Clients choose lease IDs and can reuse them. Start the generation at the current time, so that a pending expiry
+    // of an earlier lease with this ID does not match.
     let (key, value) = (session::key(id), Session { generation: txn.now().0, ..session }.encode());
     txn.make_room(usize::try_from(mvcc::size(&key, value.len())).unwrap_or(usize::MAX))?;
     let (none, content_type) = (Revision(0), ContentType::Binary);
@@ -46,17 +47,17 @@ pub(super) fn grant(txn: &mut Txn<'_>, who: &Principal, id: SessionId, ttl: Mill
     Ok(())
 }
 
-/// What has happened to leases. No part of the replicated state.
+/// Recent changes to leases. This is not part of the replicated state.
 #[derive(Default)]
 pub(crate) struct Leases {
     unsaved: BTreeSet<Key>,
-    /// Which one was written, or else why it ended; the last of `count`.
+    /// The latest of the `count` events: the lease, and the cause if it ended or `None` if it was written.
     recent: VecDeque<(SessionId, Option<Cause>)>,
     count: u64,
 }
 
 impl Leases {
-    /// Take an event if it is one of a lease.
+    /// Records the event and returns `true` if it concerns a lease.
     pub fn takes(&mut self, event: &Event) -> bool {
         if !event.record.as_ref().or(event.previous.as_ref()).is_some_and(|record| is_lease(record)) {
             return false;
@@ -71,7 +72,7 @@ impl Leases {
         true
     }
 
-    /// The rows that the checkpoint does not have, as they are now.
+    /// Returns the current records of the leases that changed since the last call.
     pub fn take_rows(&mut self, keys: &Keys) -> Vec<(Key, Option<Arc<Record>>)> {
         let row = |key| {
             let record = keys.get(&key).cloned();

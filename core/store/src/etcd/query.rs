@@ -1,4 +1,4 @@
-//! A range as etcd reads it: counted whole, then filtered, sorted and cut.
+//! Reads a range with etcd's semantics: count all keys, then filter, sort and apply the limit.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -12,24 +12,25 @@ use crate::reply::Refusal;
 use crate::store::State;
 use crate::txn::View;
 
+/// The parameters of an etcd range read.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Query {
     #[n(0)]
     pub keys: Keys,
-    /// `None` is now.
+    /// The revision to read at. `None` is the current one.
     #[n(1)]
     pub at: Option<Revision>,
-    /// So many at most; `None` is all. With 0 they are only counted.
+    /// The maximum number of keys to return. `None` returns all, and 0 only counts them.
     #[n(2)]
     pub limit: Option<u64>,
-    /// Those that are equal in this come in the order of their keys.
+    /// The field to sort by. Ties are returned in key order.
     #[n(3)]
     pub sort: Sort,
     #[n(4)]
     pub descending: bool,
     #[n(5)]
     pub without_values: bool,
-    /// Least and greatest `create_revision`.
+    /// The minimum and maximum `create_revision`, inclusive.
     #[n(6)]
     pub created: Option<(i64, i64)>,
     #[n(7)]
@@ -51,33 +52,35 @@ pub enum Sort {
     Value,
 }
 
+/// The result of a [`RangeQuery`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Found {
     #[n(0)]
     pub items: Vec<(Key, Record)>,
-    /// The limit has left some out.
+    /// Whether the limit cut off some keys.
     #[n(1)]
     pub more: bool,
-    /// All keys of the range, whatever the filters and the limit.
+    /// The number of keys in the range, regardless of filters and the limit.
     #[n(2)]
     pub count: u64,
 }
 
 impl Query {
-    /// All of these keys as they are, in their order.
+    /// A query for the current records of all these keys, in key order.
     #[must_use]
     pub fn of(keys: Keys) -> Self {
         let (at, limit, created, modified) = (None, None, None, None);
         Self { keys, at, limit, sort: Sort::Key, descending: false, without_values: false, created, modified }
     }
 
-    /// Whether the answer is a beginning of the range.
+    /// Returns whether the query is unfiltered and in ascending key order, so that its result is the start of the
+    /// range.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         self.sort == Sort::Key && !self.descending && self.created.is_none() && self.modified.is_none()
     }
 
-    /// The answer, in one go.
+    /// Runs the whole query at once.
     #[must_use]
     pub fn find(&self, view: View<'_>) -> Found {
         let mut gathering = Gathering::new(self);
@@ -97,7 +100,7 @@ impl Query {
     }
 }
 
-/// An answer in the making, for who goes through the keys a slice at a time. It holds twice the limit at most.
+/// Builds the result of a query for a caller that scans the range in batches. It holds at most twice the limit.
 pub struct Gathering<'a> {
     query: &'a Query,
     limit: usize,
@@ -111,7 +114,7 @@ impl<'a> Gathering<'a> {
         Self { query, limit, found: Found::default() }
     }
 
-    /// The next key of the range.
+    /// Adds the next key of the range.
     pub fn take(&mut self, key: &Key, record: &Arc<Record>) {
         self.found.count += 1;
         if self.limit == 0 {

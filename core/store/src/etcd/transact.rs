@@ -1,4 +1,5 @@
-//! A transaction in two passes: all that is decided is decided by the state before it, and then the steps are taken.
+//! Runs an etcd transaction in two passes. The first chooses all branches against the state before the transaction,
+//! and the second executes their operations.
 
 use super::query::view_at;
 use super::{ANSWER_BYTES, Compare, Found, Keys, Put, Query, Step, Stepped, Target, Transacted, Transaction};
@@ -10,10 +11,10 @@ use crate::store::State;
 use crate::txn::{Txn, View};
 use crate::{cost, mvcc};
 
-/// What an item of an answer has beside its key and value, in bytes: at most, unless its content type is a long one.
+/// An upper bound on the bytes of a response item besides its key, its value and the name of its content type.
 const ITEM_BYTES: usize = 64;
 
-/// The steps that are going to be taken.
+/// The operations of the chosen branch.
 struct Way<'a> {
     succeeded: bool,
     steps: Vec<Chosen<'a>>,
@@ -21,7 +22,8 @@ struct Way<'a> {
 
 enum Chosen<'a> {
     Range(&'a Query),
-    /// Of a past revision: history does not know what the steps before it do.
+    /// The result of a read at a past revision. It runs in the first pass, because the history does not include the
+    /// writes of earlier operations in this transaction.
     Found(Found),
     Put(&'a Put),
     Delete(&'a Keys, bool),
@@ -78,7 +80,7 @@ fn holds(view: View<'_>, compare: &Compare) -> bool {
 }
 
 impl Compare {
-    /// Whether it holds of one of its keys; `None` if there is not one.
+    /// Evaluates the comparison for one key. Pass `None` if the range has no keys.
     #[must_use]
     pub fn holds_of(&self, record: Option<&Record>) -> bool {
         let is = self.is;
@@ -143,7 +145,7 @@ fn delete(txn: &mut Txn<'_>, keys: &Keys, answers: bool, room: &mut Room) -> Res
     Ok(Stepped::Delete(gone.len() as u64, previous))
 }
 
-/// Bytes that the answer may still have.
+/// The number of bytes that a response may still grow by.
 pub struct Room {
     left: usize,
     most: usize,
@@ -169,8 +171,10 @@ impl Room {
         self.take(key, record).map(|()| (key.clone(), record.clone()))
     }
 
+    /// Charges the items of a range result to the budget, and returns the result.
+    ///
     /// # Errors
-    /// [`Refusal::LongAnswer`].
+    /// [`Rejection::ResponseTooLarge`] if the budget is exceeded.
     pub fn found(&mut self, found: Found) -> Result<Found, Refusal> {
         found.items.iter().try_for_each(|(key, record)| self.take(key, record))?;
         Ok(found)

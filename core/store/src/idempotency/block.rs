@@ -1,4 +1,4 @@
-//! Consecutive records of remembered replies, next to each other: what is held for an hour must be small.
+//! Packs consecutive idempotency records into blocks. Records are kept for an hour, so they must be small.
 
 use std::mem::size_of;
 
@@ -6,29 +6,29 @@ use crate::command::FORMAT;
 use crate::hash;
 use crate::ids::Timestamp;
 
-/// Records of a block.
+/// The number of records per block.
 pub(super) const BLOCK: u64 = 64;
-/// Bytes accounted for a block, and for a record beside its reply: itself and its place.
+/// Bytes counted per block, and per record in addition to its reply (the record itself and its index entry).
 const OVERHEAD: usize = 160;
 const RECORD_OVERHEAD: usize = size_of::<Spent>() + 11;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Block {
-    /// Of the newest record.
+    /// The time of the newest record.
     pub age: Timestamp,
-    /// The newest time that one of the keys carries.
+    /// The newest timestamp embedded in one of the keys.
     pub carried: Timestamp,
     spent: Vec<Spent>,
-    /// Their replies one behind the other.
+    /// The replies of all records, concatenated.
     replies: Vec<u8>,
 }
 
-/// One record.
+/// The fixed-size part of one record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Spent {
     name: u128,
     fingerprint: u64,
-    /// Where its reply ends.
+    /// The offset at which its reply ends.
     end: u32,
 }
 
@@ -53,7 +53,7 @@ impl Block {
         self.spent.get(position(number)).map(|spent| spent.name)
     }
 
-    /// The fingerprint and reply of a record that is there.
+    /// Returns the fingerprint and reply of a record, which must exist.
     pub fn get(&self, number: u64) -> (u64, &[u8]) {
         let position = position(number);
         let begin = position.checked_sub(1).map_or(0, |before| self.spent[before].end);
@@ -61,7 +61,7 @@ impl Block {
         (fingerprint, &self.replies[begin as usize..end as usize])
     }
 
-    /// Add a record to a block that is not full; answers by how much the block has grown.
+    /// Adds a record to a block that is not full, and returns the number of bytes by which the block grew.
     pub fn push(&mut self, name: u128, fingerprint: u64, reply: &[u8]) -> usize {
         let before = if self.spent.is_empty() { 0 } else { self.bytes() };
         self.replies.extend_from_slice(reply);
@@ -89,7 +89,7 @@ impl Block {
         hash::seal(buffer);
     }
 
-    /// What [`Block::encode`] wrote.
+    /// Decodes what [`ReplyBlock::encode`] wrote. Returns `None` if it is damaged.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut rest = hash::unseal(bytes)?.strip_prefix(&[FORMAT])?;
         let mut block = Self { age: Timestamp(number(&mut rest)?), ..Self::default() };

@@ -1,7 +1,8 @@
-//! What levels below 2 remembered: whole replies, a ledger for each principal.
+//! Stores replies as feature level 1 did: in full, in one list per principal.
 //!
-//! A record lives for [`IDEMPOTENCY_MS`] of log time; a principal keeps at most [`RECORDS`] of them and [`BYTES`] of
-//! replies, the oldest dropped first. What is there when the level rises is answered from here until it is an hour old.
+//! A record is kept for [`IDEMPOTENCY_MS`] of log time. Each principal has at most [`MAX_RECORDS`] records and
+//! [`MAX_BYTES`] of replies, and the oldest is evicted first. Records that exist when the level rises are served from
+//! here until they are an hour old.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,9 +15,9 @@ use crate::reply::{Outcome, Reply};
 
 const RECORDS: usize = 100_000;
 const BYTES: usize = 64 * 1024 * 1024;
-/// Records dropped by age in one entry: more than one entry adds, so that they never pile up.
+/// The number of expired records that one entry evicts. It is more than an entry adds, so they never accumulate.
 const PURGE_SLICE: usize = 16;
-/// Bytes accounted for a record beside the values in its reply.
+/// Bytes counted per record in addition to the values in its reply.
 const RECORD_OVERHEAD: usize = 256;
 
 #[derive(Default)]
@@ -24,21 +25,21 @@ pub(crate) struct Replies {
     ledgers: BTreeMap<Principal, Ledger>,
     /// Each principal by the time of its oldest record.
     oldest: BTreeSet<(Timestamp, Principal)>,
-    /// Number of the next record: keeps the order of records with the same time over a restart.
+    /// The sequence number of the next record. It preserves the order of records with the same time across a restart.
     pub next: u64,
-    /// What the checkpoint does not know yet.
+    /// Changes that the checkpoint does not have yet.
     pub unsaved: Vec<ReplyChange>,
 }
 
 #[derive(Default)]
 struct Ledger {
     kept: BTreeMap<Arc<str>, Kept>,
-    /// The same, oldest first.
+    /// The keys of the records, oldest first.
     order: VecDeque<Arc<str>>,
     bytes: usize,
 }
 
-/// One remembered reply.
+/// One stored reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Kept {
     pub time: Timestamp,
@@ -47,7 +48,7 @@ pub(crate) struct Kept {
     pub reply: Arc<Reply>,
 }
 
-/// A record that came (`Some`) or went.
+/// A record that was added (`Some`) or evicted (`None`).
 pub(crate) struct ReplyChange {
     pub principal: Principal,
     pub key: Arc<str>,
@@ -59,7 +60,7 @@ impl Replies {
         self.ledgers.get(principal)?.kept.get(key)
     }
 
-    /// Remember a reply.
+    /// Stores a reply, and evicts the principal's oldest ones if it is over a limit.
     pub fn remember(&mut self, now: Timestamp, principal: &Principal, asked: &Idempotency, reply: &Reply) {
         let kept = Kept {
             time: now,
@@ -80,7 +81,7 @@ impl Replies {
         }
     }
 
-    /// Add a record newer than all of its principal's.
+    /// Adds a record, which must be newer than all other records of its principal.
     pub fn insert(&mut self, principal: Principal, key: Arc<str>, kept: Kept) {
         if !self.ledgers.contains_key(&principal) {
             self.oldest.insert((kept.time, principal.clone()));
@@ -91,7 +92,7 @@ impl Replies {
         ledger.kept.insert(key, kept);
     }
 
-    /// Drop what is too old, one slice of it.
+    /// Evicts one batch of expired records.
     pub fn purge(&mut self, now: Timestamp) {
         for _ in 0..PURGE_SLICE {
             let due = self.oldest.first().filter(|(time, _)| time.after(Millis(IDEMPOTENCY_MS)) <= now);
@@ -128,13 +129,13 @@ impl Replies {
 }
 
 impl Ledger {
-    /// The newest record always stays, however large it is.
+    /// Returns whether the list is over a limit. The newest record is always kept, however large it is.
     fn is_over(&self) -> bool {
         self.order.len() > RECORDS || (self.bytes > BYTES && self.order.len() > 1)
     }
 }
 
-/// Bytes a reply keeps alive.
+/// Estimates the memory that a stored reply retains, in bytes.
 fn weight(reply: &Reply) -> usize {
     RECORD_OVERHEAD + reply.result.as_ref().map_or(0, outcome_bytes)
 }

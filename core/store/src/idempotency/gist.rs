@@ -1,4 +1,4 @@
-//! The bytes of a remembered reply: what the retry itself says is left out.
+//! Encodes stored replies compactly, by leaving out what the retried command repeats.
 
 use minicbor::{Decode, Encode};
 
@@ -7,20 +7,20 @@ use crate::ids::{Revision, SessionId};
 use crate::operations::appended;
 use crate::reply::{DeleteOutcome, Outcome, PutOutcome, Refusal, Reply};
 
-/// A remembered reply.
+/// The stored form of a reply.
 #[derive(Encode, Decode)]
 enum Gist {
-    /// A key was written, which the retry names again: at this revision, its version and session.
+    /// A successful put: its revision, and the key's version and session. The key is taken from the retry.
     #[n(0)]
     Put(#[n(0)] Revision, #[n(1)] u64, #[n(2)] Option<SessionId>),
     #[n(1)]
     Whole(#[n(0)] Reply),
-    /// It was done at this revision, and the answer was too long to be kept.
+    /// The command was applied at this revision, but its reply was too long to keep.
     #[n(2)]
     Done(#[n(0)] Revision),
 }
 
-/// Append the bytes of a reply, all of it.
+/// Appends the encoding of a complete reply.
 pub(super) fn write(reply: &Reply, out: &mut Vec<u8>) {
     match &reply.result {
         Ok(Outcome::Put(PutOutcome { previous: None, .. })) => write_short(reply, out),
@@ -28,7 +28,7 @@ pub(super) fn write(reply: &Reply, out: &mut Vec<u8>) {
     }
 }
 
-/// Append what is kept of a long reply: whoever asked for what was there before is told all but that.
+/// Appends the short form of a long reply. A put or delete loses only the previous record that it returned.
 pub(super) fn write_short(reply: &Reply, out: &mut Vec<u8>) {
     let revision = reply.revision;
     let gist = match &reply.result {
@@ -38,7 +38,7 @@ pub(super) fn write_short(reply: &Reply, out: &mut Vec<u8>) {
             Gist::Whole(Reply { revision, replayed: false, result })
         }
         Ok(_) => Gist::Done(revision),
-        // These are about names and numbers, which are short.
+        // Rejections contain only names and numbers, which are short.
         Err(refusal) => Gist::Whole(Reply { revision, replayed: false, result: Err(refusal.clone()) }),
     };
     encode(&gist, out);
@@ -48,7 +48,7 @@ fn encode(gist: &Gist, out: &mut Vec<u8>) {
     minicbor::encode(gist, out).expect("writing to memory cannot fail");
 }
 
-/// The reply to a retry that does `action`; `None` if the first call did something else.
+/// Rebuilds the reply for a retry that runs `action`. Returns `None` if the first call ran a different kind of action.
 pub(super) fn read(bytes: &[u8], action: &Action) -> Option<Reply> {
     let (revision, result) = match minicbor::decode(bytes).ok()? {
         Gist::Whole(reply) => return Some(reply),

@@ -1,19 +1,20 @@
-//! Where a name is in the memory of replies: an index of eight bytes a name.
+//! Maps the hash of an idempotency key to its record number, using eight bytes per key.
 //!
-//! Names are hashes, so they spread evenly over lists that stay short and sorted: nothing is ever moved at once but a few
-//! thousand bytes, however many there are.
+//! Hashes spread evenly over sorted lists that stay short. So an insertion or removal moves only a few thousand bytes,
+//! however many keys there are.
 
-/// How many lists there are, as a power of two.
+/// The base-2 logarithm of the number of lists.
 const LISTS_LOG2: u32 = 12;
 
 #[derive(Default)]
 pub(super) struct Places {
-    /// By the first bits of the names: the next 32 bits, then the last 32 bits of the number. None until the first name.
+    /// Indexed by the first bits of the hash. An element is another 32 bits of the hash, followed by the low 32 bits of
+    /// the record number. Empty until the first insertion.
     lists: Vec<Vec<u64>>,
 }
 
 impl Places {
-    /// The numbers, from `begin` on, at which the name can be.
+    /// Returns the record numbers, `begin` or higher, that may belong to this hash.
     pub fn of(&self, name: u128, begin: u64) -> impl Iterator<Item = u64> {
         let (list, from) = place(name, 0);
         let list = self.lists.get(list).map_or(&[][..], |list| &list[..]);
@@ -45,7 +46,7 @@ impl Places {
     }
 }
 
-/// The list a name is in, and what stands there.
+/// Returns the index of the list for a hash, and the element to store in it.
 fn place(name: u128, number: u64) -> (usize, u64) {
     let name = name.to_be_bytes();
     let list = u16::from_be_bytes([name[0], name[1]]) >> (u16::BITS - LISTS_LOG2);

@@ -1,14 +1,14 @@
-//! The memory of replies in a checkpoint: a row a block, and one for each long reply.
+//! Saves stored replies in a checkpoint, as one row per block and one row per long reply.
 
 use std::sync::Arc;
 
 use super::Replies;
 use super::block::{BLOCK, Block};
 
-/// Begins the keys of these rows. Those of [`super::former`] begin with the length of a name, which is less.
+/// The prefix of these rows' keys. The keys of legacy rows start with the length of a principal, and so sort first.
 const PREFIX: [u8; 2] = [0xff; 2];
 
-/// What has a row of its own, by its number.
+/// Identifies a row by its block or record number.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Part {
     Block(u64),
@@ -21,10 +21,10 @@ pub(crate) enum Saved {
     Long(Arc<[u8]>),
 }
 
-/// A row that came (`Some`) or went.
+/// A row to write (`Some`) or remove (`None`).
 pub(crate) type SavedRow = (Vec<u8>, Option<Saved>);
 
-/// What the checkpoint does not know yet: blocks and long replies from these numbers on, and what is gone.
+/// What the checkpoint lacks: the blocks and long replies from these numbers on, and the removal of evicted rows.
 #[derive(Default)]
 pub(super) struct Unsaved {
     pub blocks: u64,
@@ -53,7 +53,7 @@ impl Part {
 }
 
 impl Saved {
-    /// Append the value to a buffer that is empty.
+    /// Encodes the value into `buffer`, which must be empty.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
         match self {
             Self::Block(block) => block.encode(buffer),
@@ -62,13 +62,13 @@ impl Saved {
     }
 }
 
-/// Whether a row of the table is one of these.
+/// Returns whether a row key in the replies table has the prefix of these rows. Claim rows have it too.
 pub(crate) fn is_ours(key: &[u8]) -> bool {
     key.starts_with(&PREFIX)
 }
 
 impl Replies {
-    /// What came and went since the last call, in the order of the keys.
+    /// Returns the rows to write or remove since the last call, in key order.
     pub fn take_rows(&mut self) -> Vec<SavedRow> {
         let unsaved = std::mem::take(&mut self.unsaved);
         let mut rows: Vec<SavedRow> = unsaved.gone.into_iter().map(|part| (part.key(), None)).collect();
@@ -79,7 +79,7 @@ impl Replies {
         rows
     }
 
-    /// All there is, in the order of the keys.
+    /// Returns all rows in key order.
     pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Saved)> {
         self.rows_from(0, 0)
     }
@@ -93,13 +93,14 @@ impl Replies {
         blocks.chain(long).map(|(part, saved)| (part.key(), saved))
     }
 
-    /// Number of the next record.
+    /// Returns the number of the next record.
     fn next(&self) -> u64 {
         let open = self.blocks.back().map_or(BLOCK, |block| block.len());
         (self.first + self.blocks.len() as u64) * BLOCK + open - BLOCK
     }
 
-    /// Take a row of a checkpoint, in the order of the keys; `None` if it does not fit.
+    /// Loads a row of a checkpoint. Rows must come in key order. Returns `None` if the row is damaged or out of
+    /// sequence.
     pub fn load(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match Part::of_key(key)? {
             Part::Block(number) => {

@@ -1,4 +1,4 @@
-//! The checks of a [`Loader`] without the state: each row is dropped once it has been checked.
+//! Runs the checks of a [`Loader`] without building the state. Each row is dropped once it has been checked.
 
 use super::{LoadError, Loader};
 use crate::checkpoint::Table;
@@ -36,13 +36,13 @@ impl Verifier {
         let compacted = loader.head.as_ref().ok_or(LoadError::Headless)?.1.compacted;
         for (key, record) in loader.keys.drain(..) {
             if key.family() == Family::SESSION && Session::decode(&record.value).is_err() {
-                return Err(misfit("a session that does not decode"));
+                return Err(misfit("invalid session"));
             }
             self.sum = self.sum.wrapping_add(hash::row(&key, &record, &mut self.scratch));
         }
         for change in loader.chunks.drain(..).flatten().filter(|change| change.revision > compacted) {
             if change.revision != self.newest.unwrap_or(compacted).next() {
-                return Err(misfit("a gap in the history"));
+                return Err(misfit("the history has a gap"));
             }
             self.newest = Some(change.revision);
         }

@@ -1,4 +1,4 @@
-//! Rights and tallies beside a model that asks each rule about each name.
+//! Compares rights and per-role usage with a model that checks each rule against each name.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ fn allows(role: &Role, verb: Verb, key: &Key) -> bool {
         .any(|rule| (rule.verbs.has(verb) || rule.verbs.has(Verb::Admin)) && has(&rule.names, key))
 }
 
-/// Every key at which a rule can begin or end, and some between.
+/// Returns every key at which a rule can start or end, and some keys in between.
 fn universe() -> Vec<Key> {
     let mut all = vec![Key::new(Family::KV, &[])];
     for length in 0..3 {
@@ -105,9 +105,9 @@ fn closed(level: Level) -> (Store, Result<(), Refusal>) {
 #[derive(Debug, Clone)]
 enum Step {
     Role(usize, Role),
-    /// Without a length it is deleted.
+    /// Writes a value of this length, or deletes the key for `None`.
     Write(Key, Option<usize>),
-    /// A role is changed in an entry that is refused.
+    /// Changes a role in an entry that is then rejected.
     Undone(Role),
     Restart,
 }
@@ -175,7 +175,7 @@ proptest! {
     }
 }
 
-/// Each had a copy, of up to megabytes.
+/// Regression test: each principal had its own copy of the rights, of up to several megabytes.
 #[test]
 fn who_have_the_same_roles_share_their_rights_until_the_last_has_gone() {
     let mut store = closed(Level::NEWEST).0;

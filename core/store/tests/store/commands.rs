@@ -1,4 +1,4 @@
-//! Random entries over few keys, few sessions and a short memory, so that they meet.
+//! Generates random entries. They use few keys, sessions and idempotency keys, so that they often collide.
 
 use coracle_store::command::{
     Append, Comparison, Delete, DeleteRange, Expiry, OnExpire, OpenSession, Precondition, Put, Transaction,
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 
 use crate::words::{fingerprint, kv};
 
-/// One entry, so many milliseconds after the last.
+/// One entry, with the number of milliseconds since the previous one.
 #[derive(Debug, Clone)]
 pub struct Entry {
     pub pass: u64,
@@ -23,7 +23,7 @@ pub struct Entry {
 
 pub fn entries(most: usize) -> impl Strategy<Value = Vec<Entry>> {
     let pass = prop_oneof![10 => Just(0), 10 => 1..2_000_u64, 1 => Just(3_600_000)];
-    // Now and then the caller of one before asks again.
+    // Occasionally retry an earlier entry.
     let again = option::weighted(0.15, any::<prop::sample::Index>());
     vec((pass, command(), again), 1..most).prop_map(|drawn| {
         let mut entries: Vec<Entry> = Vec::new();
@@ -140,7 +140,7 @@ fn precondition() -> impl Strategy<Value = Precondition> {
 }
 
 fn value() -> impl Strategy<Value = Value> {
-    // Large ones are hashed another way.
+    // Large values take a different path in the row hash.
     let length = prop_oneof![10 => 0..40_usize, 1 => Just(1_500)];
     (any::<u8>(), length).prop_map(|(byte, length)| Value::from(vec![byte; length]))
 }

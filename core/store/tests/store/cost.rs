@@ -1,4 +1,5 @@
-//! The limits on what a transaction returns and scans: enforced from level 7, and checked before proposing below it.
+//! Tests the limits on what a transaction returns and scans. The state machine enforces them from feature level 7, and
+//! below it they are checked before proposing.
 
 use coracle_store::command::{Precondition, Put, Transaction};
 use coracle_store::etcd::{self, Ask, Keys, Query, Sort, Step};

@@ -1,4 +1,4 @@
-//! etcd's rules beside a model that copies all keys for each revision, through checkpoints that fail and restarts.
+//! Compares etcd's operations with a model that copies all keys per revision, across failed checkpoints and restarts.
 
 mod bounds;
 
@@ -108,7 +108,7 @@ fn within(items: &Items, keys: &Keys) -> Vec<(Key, Item)> {
     items.clone().into_iter().filter(|(key, _)| keys.selection().contains(key)).collect()
 }
 
-/// What a step has found, the nested ones in a row.
+/// The result of one operation. The results of nested transactions are flattened.
 #[derive(Debug, PartialEq)]
 enum Seen {
     Branch(bool),
@@ -132,11 +132,11 @@ fn seen(done: &coracle_store::etcd::Transacted, all: &mut Vec<Seen>) {
 }
 
 struct Model {
-    /// By revision.
+    /// The keys at each revision.
     past: Vec<Items>,
     leases: BTreeSet<SessionId>,
     floor: u64,
-    /// Also if the key went again.
+    /// Whether a put ran, even if its key was deleted again.
     has_put: bool,
 }
 
@@ -195,7 +195,7 @@ impl Model {
         Some(Seen::Items(items, count, more))
     }
 
-    /// `None`: it is refused.
+    /// Returns `None` if the transaction is rejected.
     fn transact(&mut self, transaction: &Transaction, now: &mut Items, all: &mut Vec<Seen>) -> Option<()> {
         let (succeeded, next) = (transaction.compares.iter().all(|it| self.holds(it)), self.revision() + 1);
         all.push(Seen::Branch(succeeded));

@@ -1,4 +1,4 @@
-//! Checks of compacted revisions: never a missed change, and exact while the tombstones fit.
+//! Tests that checks of compacted revisions never miss a change, and are exact while the tombstones fit.
 
 use std::collections::BTreeMap;
 

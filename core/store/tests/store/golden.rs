@@ -1,4 +1,4 @@
-//! The conversations in testdata, replayed. `REWRITE=1` writes what the store answers now: review it as a diff.
+//! Runs the golden tests in `testdata`. With `REWRITE=1` it writes the current output to the files; review the diff.
 
 use crate::script::Script;
 

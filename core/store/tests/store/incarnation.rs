@@ -1,4 +1,4 @@
-//! The incarnation: set once from level 7 on, kept in the rows, cleared by a restore.
+//! Tests that the incarnation is set once from feature level 7, is saved in the rows, and is cleared by a restore.
 
 use coracle_store::program::NoProgram;
 use coracle_store::{

@@ -1,4 +1,4 @@
-//! Tests of the store: golden conversations, and properties against a small model.
+//! Tests the store with golden files, and with property tests against a simple model.
 
 use coracle_store::{Delta, Row, RowSource};
 
@@ -20,7 +20,7 @@ mod traps;
 mod watchers;
 mod words;
 
-/// The rows of a delta, all at once.
+/// Collects all rows of a delta.
 fn rows_of(delta: &Delta) -> Vec<Row> {
     let mut cursor = delta.rows(&mut || ());
     let mut rows = Vec::new();

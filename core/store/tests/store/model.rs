@@ -1,4 +1,4 @@
-//! The store as it could be written in an afternoon: a whole copy of all keys for each revision, no index, no roll-back.
+//! A naive model of the store. It copies all keys for each revision, and has no indexes and no rollback.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub struct Model {
     /// All keys at each revision.
     pub at: Vec<Keys>,
     pub times: Vec<Timestamp>,
-    /// None is forgotten within so few entries, however far the clock leaps.
+    /// Stored replies. A test has too few entries for any to be evicted, however far the clock jumps.
     replies: BTreeMap<(Principal, Box<str>), (u64, Reply)>,
 }
 
@@ -163,7 +163,7 @@ impl Model {
     }
 }
 
-/// When a session has stalled, if it can.
+/// Returns when a session will stall, if it can.
 fn stalls_at(session: &Session) -> Option<Timestamp> {
     let (moved, patience) = (session.moved?, session.stall_after?);
     (session.stalled.is_none() && session.progress != Some(100)).then_some(Timestamp(moved.0 + patience.0))
@@ -206,7 +206,7 @@ fn holds(keys: &Keys, condition: &Condition) -> bool {
     }
 }
 
-/// What each operation says it will write, as intervals of keys: no two may meet.
+/// Checks that the key ranges that the operations declare to write do not overlap.
 fn written_once(operations: &[Operation], revision: Revision) -> Result<(), Refusal> {
     let mut keys = Vec::new();
     let mut ranges = Vec::new();
@@ -416,7 +416,7 @@ impl Work {
             stalled: None,
             suspect: None,
         };
-        // The reserve beyond the quota is larger than all of this.
+        // No quota check is needed: the reserve beyond the quota is larger than all the data in a test.
         self.write_session(&session);
         Ok(())
     }

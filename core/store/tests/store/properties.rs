@@ -1,4 +1,4 @@
-//! Properties of random conversations: like the model, alike on two nodes, whole after a restart.
+//! Property tests on random entries: the store matches the model, is equal on two nodes, and survives a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub fn load_disk(disk: &Disk) -> Store {
     load(disk.iter().map(|((table, key), value)| (*table, &key[..], &value[..])))
 }
 
-/// The same for all that can be asked, whatever the checkpoints were.
+/// Asserts that all reads return the same on both stores, regardless of when their checkpoints were taken.
 fn assert_same(a: &Store, b: &Store) {
     assert_eq!(a.hash(), b.hash());
     assert!(a.rows() == b.rows(), "equal rows");
@@ -79,7 +79,7 @@ fn all_keys(store: &Store) -> Keys {
     keys
 }
 
-/// Everything that can be asked of the past.
+/// Compares every kind of historical read with the model.
 fn assert_history(store: &Store, model: &Model) {
     let (compacted, newest) = (model.compacted, model.revision().0);
     let names: BTreeSet<&Key> = model.at.iter().flat_map(BTreeMap::keys).collect();
@@ -131,7 +131,7 @@ fn assert_history(store: &Store, model: &Model) {
     }
 }
 
-/// What hung on a session then or since, and does not now, is told with the revision at which it left.
+/// Asserts that each key that was detached from a session since `at` is reported with the revision of that event.
 fn assert_left(store: &Store, model: &Model, at: Revision, past: &Keys) {
     let since = usize::try_from(at.0).unwrap();
     for id in (0..8).map(SessionId) {
@@ -150,7 +150,7 @@ fn assert_left(store: &Store, model: &Model, at: Revision, past: &Keys) {
     }
 }
 
-/// A view of a revision answers what was there then, whatever is asked and from whichever end.
+/// Asserts that a view returns the state at its revision, for every kind of read and in both directions.
 fn assert_view(view: View<'_>, at: Revision, past: &Keys) {
     assert_eq!(view.revision(), at);
     let all: Vec<(&Key, &Record)> = past.iter().collect();
@@ -169,7 +169,7 @@ fn assert_view(view: View<'_>, at: Revision, past: &Keys) {
             let start = Key::new(family, prefix);
             let behind = of(&|key| key.family() == family && *key >= start);
             assert_eq!(view.seek(&start).map(owned).collect::<Vec<_>>(), behind);
-            // From both ends at once: each key is met by one of them.
+            // Iterate from both ends at once. Each key must be returned by exactly one end.
             let (mut ends, mut met) = (view.seek(&start), Vec::new());
             while let Some(first) = ends.next() {
                 met.push(owned(first));
@@ -202,7 +202,7 @@ fn assert_view(view: View<'_>, at: Revision, past: &Keys) {
     }
 }
 
-/// A change is exactly what differs between two revisions, each key once.
+/// Asserts that a change lists exactly the keys that differ between two revisions, once each.
 fn assert_change(change: &coracle_store::Change, model: &Model, revision: u64) {
     let now = usize::try_from(revision).unwrap();
     let (before, after) = (&model.at[now - 1], &model.at[now]);
@@ -223,7 +223,7 @@ fn assert_change(change: &coracle_store::Change, model: &Model, revision: u64) {
     }
 }
 
-/// Any range, in pages of any size: each key of that revision exactly once, in order.
+/// Asserts that paging through a range returns each key of that revision exactly once, in order.
 fn assert_pages(store: &Store, model: &Model, asked: &Range) {
     let at = asked.at.unwrap_or(model.revision());
     let Some(past) = model.at.get(usize::try_from(at.0).unwrap()).filter(|_| at.0 >= model.compacted) else {
@@ -277,7 +277,7 @@ proptest! {
         let mut time = Timestamp(0);
         for Entry { pass, command } in &entries {
             time.0 += pass;
-            // Who reads the past makes an index of it, which is kept while the past is forgotten.
+            // A historical read builds an index, which outlives the compaction of the changes that it covers.
             prop_assert!(store.view_at(store.compact_revision()).unwrap().scan(Family::KV, b"").count() < 100);
             let before = (*pass == 0).then(|| store.rows());
             let reply = store.apply(time, &command.encode());
@@ -323,14 +323,15 @@ proptest! {
         let rows = never.rows();
         let spooled = load(rows.iter().map(|row| (row.table, &row.key[..], &row.value.as_ref().unwrap()[..])));
         assert_same(&never, &spooled);
-        // The first delta of a store that was never asked has everything.
+        // The first delta of a store contains everything.
         let mut all = Disk::new();
         write(&mut all, &never.take_delta());
         assert_same(&never, &load_disk(&all));
         prop_assert!(never.take_delta().is_empty());
     }
 
-    /// A full disk takes nothing for a while; what was put and deleted meanwhile needs no room there.
+    /// While the disk is full, no delta can be written. Keys that are put and deleted during that time need no space on
+    /// it.
     #[test]
     fn what_could_not_be_written_goes_with_the_next(entries in entries(40), every in 1..4_usize, tries in 1..5_usize) {
         let mut store = store();
@@ -399,7 +400,7 @@ fn a_damaged_row_is_found() {
             );
         }
     }
-    // A missing row is found, too.
+    // A missing row is detected too.
     for missing in 0..rows.len() {
         if rows[missing].table == Table::Replies {
             continue;

@@ -1,4 +1,4 @@
-//! What is remembered of idempotency keys: for an hour, under load, through leaps of the clock, and by whom.
+//! Tests that idempotency keys are kept for an hour, under load, across clock jumps, and per principal.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ fn noop(store: &mut Store, at: u64) {
     store.apply(Timestamp(at), &command.encode());
 }
 
-/// A UUID of version 7, as our client sends it.
+/// Builds a version 7 UUID like those that the Rust client sends.
 fn timed(at: u64, number: u64) -> String {
     format!("{:08x}-{:04x}-7000-8000-{number:012x}", at >> 16, at & 0xffff)
 }
@@ -54,7 +54,7 @@ fn restarted(store: &Store) -> Store {
     loader.finish().unwrap()
 }
 
-/// Records go by blocks: so many make sure that one before them stands in a block that is closed.
+/// Adds enough records to complete the block of an earlier record, because records are evicted in whole blocks.
 fn others(store: &mut Store, at: u64) {
     for number in 0..64 {
         assert!(!ask(store, at, &format!("other {at} {number}"), put(b"x", false)).replayed);
@@ -95,7 +95,7 @@ fn a_key_is_known_for_an_hour_and_then_refused_or_new() {
     );
 }
 
-/// Log time is what the leader's clock says: a leap forgot everything, and the next retry counted twice.
+/// Regression test: log time follows the leader's clock, so a clock jump evicted all records and a retry applied twice.
 #[test]
 fn a_leap_of_the_clock_forgets_nothing() {
     let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
@@ -108,7 +108,7 @@ fn a_leap_of_the_clock_forgets_nothing() {
     assert!(ask(&mut restarted(&store), BEGIN, "paid", put(b"1", false)).replayed);
 }
 
-/// Others' changes and others' long answers pushed a key out within seconds.
+/// Regression test: other clients' writes and long replies evicted a key within seconds.
 #[test]
 fn neither_many_others_nor_their_long_answers_push_a_key_out() {
     let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
@@ -179,7 +179,7 @@ fn what_a_former_level_remembered_is_known_when_it_has_risen() {
     assert_eq!(refused, Err(Refusal::IdempotencyKeyExpired(Timestamp(BEGIN), Timestamp(BEGIN))));
 }
 
-/// A delta with nothing but replies of level 1 was taken for empty: after a restart a retry was done again.
+/// Regression test: a delta with only level 1 replies was treated as empty, so a retry after a restart applied twice.
 #[test]
 fn replies_of_level_1_outlast_a_checkpoint_that_failed() {
     let mut store = Store::new(Box::new(NoProgram), Level::FIRST);

@@ -1,4 +1,4 @@
-//! A restored state: unchanged until its epoch begins, which happens once.
+//! Tests that a restored state is unchanged until its epoch begins, and that the epoch begins only once.
 
 use coracle_store::program::NoProgram;
 use coracle_store::{Action, Command, Epoch, Level, Loader, Predecessor, Principal, Revision, Store};

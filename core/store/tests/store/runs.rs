@@ -1,6 +1,7 @@
-//! How often a property is tried: few times and always the same by itself, more and others if asked.
+//! Configures property tests. By default they run a few cases with a fixed seed.
 //!
-//! `LONG=100 SEED=7 cargo test -p coracle-recipes` tries each a hundred times as often, with other steps for each seed.
+//! `LONG=100 SEED=7 cargo test -p coracle-recipes` runs a hundred times as many cases, and different ones for each
+//! seed.
 
 #![allow(clippy::disallowed_methods, reason = "tests may look around, what they test may not")]
 

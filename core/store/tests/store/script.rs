@@ -1,7 +1,7 @@
-//! The language of the golden conversations.
+//! Interprets the scripts of the golden tests.
 //!
-//! One stanza is one entry or one read. Time moves only by `at=`. Keys are of the KV family; sessions go by name.
-//! A change is printed under the reply, one line an event. Operations of a transaction and guards are input lines.
+//! Each stanza is one entry or one read. Only `at=` advances time. All keys are plain keys, and sessions have names.
+//! A change is printed below the reply, one line per event. Guards and a transaction's operations are input lines.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -26,7 +26,7 @@ pub struct Script {
     sessions: Vec<String>,
     watchers: Watchers,
     watcher_names: BTreeMap<WatcherId, String>,
-    /// What a disk would hold.
+    /// The rows that a checkpoint on disk would have.
     disk: BTreeMap<(Table, Vec<u8>), Vec<u8>>,
 }
 
@@ -171,7 +171,7 @@ impl Script {
         if text.is_empty() { "nothing to write".into() } else { text }
     }
 
-    /// What was not checkpointed is gone: the log would bring it back.
+    /// Reloads the store from its checkpoint. Later changes are lost here; a real node would replay them from the log.
     fn restart(&mut self) -> String {
         let mut loader = Loader::new(Box::new(NoProgram));
         for ((table, key), value) in &self.disk {
@@ -338,7 +338,7 @@ impl Script {
         }
     }
 
-    /// `ann` as she is now, or `ann.3` as of generation 3.
+    /// Parses `ann` as that session at its current generation, and `ann.3` as the same session at generation 3.
     fn expiry(&mut self, text: &str) -> Expiry {
         let (name, generation) = text.split_once('.').unwrap_or((text, ""));
         let session = self.id(name);

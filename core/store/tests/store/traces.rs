@@ -1,4 +1,4 @@
-//! A trace behind a command reaches its change, and nothing else.
+//! Tests that the trace context after a command reaches the command's change and affects nothing else.
 
 use coracle_store::program::NoProgram;
 use coracle_store::{Command, Level, Store, Timestamp, Trace};
@@ -9,7 +9,7 @@ use crate::commands::entries;
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Some of the entries are retries, and then have another trace than the first time.
+    /// Some of the entries are retries, which have a different trace context than their first attempt.
     #[test]
     fn replicas_that_know_of_traces_and_others_have_one_state(entries in entries(80), level in 1..=Level::NEWEST.0) {
         let [mut plain, mut traced] = [(); 2].map(|()| Store::new(Box::new(NoProgram), Level(level)));
@@ -23,7 +23,7 @@ proptest! {
                 trace.append_to(&mut bytes);
                 prop_assert_eq!(Trace::seems_sampled(&bytes), number % 2 == 1);
             }
-            // This is how builds read an entry that know of no traces.
+            // This is how a version without trace support decodes an entry.
             prop_assert_eq!(minicbor::decode::<Command>(&bytes[1..]).unwrap(), entry.command);
             prop_assert_eq!(traced.apply(Timestamp(now), &bytes), reply);
             for change in traced.changes_after(before).unwrap() {

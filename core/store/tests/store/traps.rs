@@ -1,4 +1,4 @@
-//! Bugs that somebody had, and bounds that no small conversation reaches.
+//! Regression tests for known bugs, and tests of limits that the small golden tests do not reach.
 
 use coracle_store::command::{Delete, DeleteRange, Expiry, OpenSession, Precondition, Put};
 use coracle_store::limits::{COMPACT_SLICE, DELETE_SLICE, EXPIRE_SLICE, HOLDS, OPERATIONS, TRANSACTION_KEYS};
@@ -79,7 +79,7 @@ fn mass_expiry_goes_in_slices_and_never_splits_a_session() {
     assert_eq!(store.sessions().count(), 50);
     assert_eq!(apply(&mut store, Action::Expire(all)).result, Ok(Outcome::Expired(50)));
 
-    // Five sessions that hold as much as they may: two fit.
+    // Five sessions with the maximum number of keys each. Two of them fit into one expiry entry.
     for id in 1..=5 {
         let mut operations = vec![open(id)];
         for number in 0..HOLDS {
@@ -119,7 +119,7 @@ fn a_range_delete_and_a_compaction_go_in_slices() {
     }
     let target = store.revision();
     let compacted = |store: &mut Store| apply(store, Action::Compact(target)).result;
-    // The big changes count by their events.
+    // Large changes count towards the compaction batch by their number of events.
     let events_beside = (DELETE_SLICE - 1) + (5 - 1);
     let first = Revision((COMPACT_SLICE - events_beside) as u64);
     assert_eq!(compacted(&mut store), Ok(Outcome::Compacted(first)));
@@ -127,7 +127,7 @@ fn a_range_delete_and_a_compaction_go_in_slices() {
     assert_eq!(store.history().bytes, 0);
 }
 
-/// Its entry would hold everybody up, and a part of it would be a broken promise.
+/// A larger transaction would block all other entries, and applying only a part of it would break atomicity.
 #[test]
 fn a_transaction_deletes_so_many_keys_or_none() {
     let mut store = store();
@@ -172,7 +172,7 @@ fn keys_of_other_families_are_out_of_reach() {
         let refusal = apply(&mut store, Action::One(operation)).result.unwrap_err();
         assert!(matches!(refusal, Refusal::OutOfBounds(ref what, ..) if &**what == "family"), "{refusal}");
     }
-    // A range of keys ends with its family, even if its end is beyond.
+    // A key range stops at the end of its resource type, even if its end key is beyond that.
     let range = DeleteRange { start: kv(""), end: Key::from_bytes(b"z") };
     apply(&mut store, Action::One(Operation::DeleteRange(range)));
     assert_eq!(store.hash(), hash);
@@ -210,7 +210,7 @@ fn large_histories_are_cut_into_chunks_that_go_one_by_one() {
     let chunks: Vec<_> =
         disk.iter().filter(|((table, _), _)| *table == coracle_store::Table::Changes).collect();
     assert!(chunks.len() >= 8, "{}", chunks.len());
-    // With key, checksum and lengths in a page of 64 KiB, and most of it used.
+    // Each chunk fits into a 64 KiB page with its key, checksum and lengths, and fills most of it.
     assert!(chunks.iter().all(|(_, value)| value.len() < 64 * 1024 - 64));
     let bytes: usize = chunks.iter().map(|(_, value)| value.len()).sum();
     assert!(bytes / chunks.len() > 40 * 1024, "{bytes} bytes in {} chunks", chunks.len());
@@ -224,7 +224,7 @@ fn large_histories_are_cut_into_chunks_that_go_one_by_one() {
     assert!(again.changes_after(Revision(55)).unwrap().eq(store.changes_after(Revision(55)).unwrap()));
 }
 
-/// Each piece of long work in one go is a moment at which the thread may give way.
+/// Long-running work on a delta gives the thread a chance to yield after each item.
 #[test]
 fn the_rows_of_a_delta_are_found_and_let_go_in_turns() {
     const CHANGES: usize = 1_000;
@@ -240,7 +240,7 @@ fn the_rows_of_a_delta_are_found_and_let_go_in_turns() {
     assert!(let_go >= CHANGES, "{let_go}");
 }
 
-/// A list of the past left out what was changed before it, once a compaction had ended within what somebody had read.
+/// Regression test: after a compaction ended inside an indexed block, a historical list omitted keys changed earlier.
 #[test]
 fn the_past_is_whole_after_a_compaction_to_any_revision() {
     for target in 1..60 {

@@ -1,4 +1,4 @@
-//! The index of watchers finds what asking each of them would find.
+//! Tests that the watcher index finds the same watchers as checking each of them would.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,7 +52,7 @@ fn event() -> impl Strategy<Value = Event> {
     })
 }
 
-/// As it is said: the session itself, or what is or was attached to it.
+/// The reference definition. A session selection matches the session itself and what is or was attached to it.
 fn concerns(selection: &Selection, event: &Event) -> bool {
     let Selection::Session(id) = selection else { return selection.contains(&event.key) };
     let attached = |record: &Option<Arc<Record>>| record.as_ref().is_some_and(|it| it.session == Some(*id));

@@ -1,4 +1,4 @@
-//! The words of a stanza, and the arguments that several verbs have in common.
+//! Parses the words of a stanza, including the arguments that several verbs share.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -7,14 +7,14 @@ use coracle_store::command::Precondition;
 use coracle_store::{Action, Family, Key, Order, Range, Revision, Value};
 use datadriven::TestCase;
 
-/// What the server makes of a request: a retry asks for the same.
+/// Stands in for the server's request fingerprint, which is the same for a retry.
 pub fn fingerprint(action: &Action) -> u64 {
     let mut hasher = DefaultHasher::new();
     minicbor::to_vec(action).expect("memory").hash(&mut hasher);
     hasher.finish()
 }
 
-/// A verb with its arguments; what is left over is a mistake.
+/// A verb with its arguments. An unused argument fails the test.
 pub struct Words {
     pub verb: String,
     args: BTreeMap<String, Vec<String>>,

@@ -1,5 +1,6 @@
-//! The rows of a database that nobody vouches for. No page is read twice and no two rows share a byte, so time and memory
-//! are bounded by the size of the file, whatever it says.
+//! Reads the rows of an untrusted bbolt database.
+//!
+//! No page is read twice and no two rows overlap, so the file's size bounds time and memory, whatever its contents.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Seek, SeekFrom};
@@ -16,9 +17,9 @@ pub struct Database<'a, F> {
     seen: Vec<bool>,
 }
 
-/// Where the rows of a bucket are.
+/// The location of a bucket's rows.
 pub struct Bucket {
-    /// Its root, or where it stands itself if it has its leaf with it.
+    /// The root page. For an inline bucket, the page that contains it.
     page: u64,
     leaf: Option<Vec<u8>>,
 }
@@ -40,7 +41,8 @@ struct Meta {
 
 impl<'a, F: Read + Seek> Database<'a, F> {
     pub fn open(file: &'a mut F, length: u64) -> Result<Self, Error> {
-        // bbolt goes on with one of the two; here that would be an older state, in silence.
+        // bbolt falls back to the other meta page if one is damaged. Require both, so as not to import an older state
+        // silently.
         let first = Meta::read(file, length, 0)?;
         let second = Meta::read(file, length, first.page_bytes)?;
         let meta = if second.transaction > first.transaction { second } else { first };
@@ -51,7 +53,7 @@ impl<'a, F: Read + Seek> Database<'a, F> {
         Ok(Self { file, meta, seen: vec![false; size(meta.pages)] })
     }
 
-    /// The bytes that its pages take.
+    /// Returns the total size of the database's pages, in bytes.
     pub fn bytes(&self) -> u64 {
         self.meta.pages * self.meta.page_bytes
     }
@@ -60,7 +62,7 @@ impl<'a, F: Read + Seek> Database<'a, F> {
         let mut buckets = BTreeMap::new();
         self.rows(Bucket { page: self.meta.root, leaf: None }, |row| {
             if !row.is_bucket || row.value.len() < BUCKET_BYTES {
-                return Err("a bucket is none");
+                return Err("an entry of the root bucket is not a bucket");
             }
             let bucket = match number(&row.value[..8]) {
                 0 => Bucket { page: row.page, leaf: Some(row.value[BUCKET_BYTES..].to_vec()) },
@@ -72,7 +74,7 @@ impl<'a, F: Read + Seek> Database<'a, F> {
         Ok(buckets)
     }
 
-    /// Show each row, in the order of the keys, to somebody who may say what is wrong with it.
+    /// Calls `visit` for each row in key order. An error from `visit` is reported as damage to the row's page.
     pub fn rows(
         &mut self,
         mut bucket: Bucket,
@@ -98,21 +100,21 @@ impl<'a, F: Read + Seek> Database<'a, F> {
         Ok(())
     }
 
-    /// A page with those that belong to it.
+    /// Reads a page together with its overflow pages.
     fn node(&mut self, page: u64) -> Result<Vec<u8>, Error> {
         let damaged = |what| Err(Error::Damaged { what, page });
         if !(2..self.meta.pages).contains(&page) {
-            return damaged("a tree leads to a page that is not there");
+            return damaged("a tree refers to a page that does not exist");
         }
         let mut node = vec![0; size(self.meta.page_bytes)];
         self.file.seek(SeekFrom::Start(page * self.meta.page_bytes))?;
         self.file.read_exact(&mut node)?;
         if number(&node[..8]) != page {
-            return damaged("a page has the number of another");
+            return damaged("a page has the wrong page number");
         }
         let pages = 1 + number(&node[12..16]);
         let Some(seen) = self.seen.get_mut(size(page)..size(page + pages)) else {
-            return damaged("a page goes on beyond the last");
+            return damaged("a page extends beyond the last page");
         };
         if seen.contains(&true) {
             return damaged("a page is used twice");
@@ -134,15 +136,15 @@ impl Meta {
         if at == 0 && !meta.starts_with(&MAGIC.to_le_bytes()) {
             return Err(Error::Foreign(match bytes[..] {
                 [] => "it is empty",
-                [0x1f, 0x8b, ..] => "it is packed by gzip; unpack it",
+                [0x1f, 0x8b, ..] => "it is compressed with gzip; decompress it first",
                 _ if bytes.starts_with(b"CORASNAP") => {
-                    "it is a backup of Coracle; `coracle snapshot restore FILE` creates a cluster from it"
+                    "it is a Coracle backup; `coracle snapshot restore FILE` creates a cluster from it"
                 }
                 _ if bytes.starts_with(b"redb") => {
-                    "it is the checkpoint in a data directory of Coracle; `coracle recover --from DIR` reads those"
+                    "it is the checkpoint of a Coracle data directory; use `coracle recover --from DIR`"
                 }
-                _ if meta.starts_with(&MAGIC.to_be_bytes()) => "it is of a big-endian machine",
-                _ => "it does not begin as files of bbolt do",
+                _ if meta.starts_with(&MAGIC.to_be_bytes()) => "it was written by a big-endian machine",
+                _ => "it does not start with a bbolt header",
             }));
         }
         if bytes.len() < WHOLE {
@@ -150,23 +152,23 @@ impl Meta {
         }
         let damaged = |what| Err(Error::Damaged { what, page: u64::from(at > 0) });
         if fnv1a(&meta[..META_BYTES]) != number(&meta[META_BYTES..]) {
-            return damaged("the description of the file does not fit its checksum");
+            return damaged("a meta page does not match its checksum");
         }
         if number(&meta[4..8]) != u64::from(VERSION) {
-            return Err(Error::Foreign("it is of another version of bbolt's format than 2"));
+            return Err(Error::Foreign("its bbolt format version is not 2"));
         }
         let page_bytes = number(&meta[8..12]);
         if page_bytes < 512 || (at > 0 && page_bytes != at) {
-            return damaged("the size of pages is impossible");
+            return damaged("the page size is invalid");
         }
         let [root, pages, transaction] = [16, 40, 48].map(|at| number(&meta[at..at + 8]));
         Ok(Self { page_bytes, root, pages, transaction })
     }
 }
 
-/// The children of a branch, or the rows of a leaf.
+/// Parses a node into the children of a branch or the rows of a leaf.
 fn elements(node: &[u8], page: u64) -> Result<(Vec<u64>, Vec<Row<'_>>), &'static str> {
-    const OUTSIDE: &str = "a row is not where it has to be within its page";
+    const OUTSIDE: &str = "a row has an invalid offset or length";
     let header = node.get(..HEADER_BYTES).ok_or(OUTSIDE)?;
     let (kind, count) = (number(&header[8..10]), size(number(&header[10..12])));
     let mut next = HEADER_BYTES + count * ELEMENT_BYTES;

@@ -1,15 +1,17 @@
-//! A whole database, page after page. The trees are laid out from the sizes of their rows, so the size of the file is
-//! known before its first byte, and no more than one node is ever in memory.
+//! Writes a complete bbolt database page by page.
+//!
+//! The trees are laid out from the sizes of their rows. So the file's size is known before its first byte is written,
+//! and only one encoded node is in memory at a time.
 
 use std::ops::Range;
 
 use super::{BRANCH, ELEMENT_BYTES, FREE_LIST, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META, VERSION, fnv1a};
 
 const PAGE_BYTES: usize = 4096;
-/// Two that describe the file, and the empty list of free ones.
+/// The two meta pages and the empty free list.
 const FIRST_PAGES: usize = 3;
 
-/// What a bucket holds, in the order of the keys.
+/// The rows of a bucket, in key order.
 pub trait Rows: Send {
     fn count(&self) -> usize;
     fn key(&self, row: usize) -> Vec<u8>;
@@ -32,29 +34,29 @@ impl Rows for Vec<(Vec<u8>, Vec<u8>)> {
     }
 }
 
-/// The nodes of a file, each as its bytes.
+/// An iterator over the encoded nodes of a database file.
 pub struct Pages {
-    /// The last is that of the buckets.
+    /// One tree per bucket. The last is the root bucket, which lists the others.
     trees: Vec<Box<dyn Rows>>,
-    /// Children stand before their parent.
+    /// All nodes, with children before their parent.
     nodes: Vec<Node>,
-    /// Pages that are laid out.
+    /// The number of pages laid out so far.
     used: usize,
-    /// Of the first pages, then of the nodes.
+    /// The next item to yield, counting the first pages and then the nodes.
     next: usize,
 }
 
 struct Node {
     tree: usize,
     kind: u16,
-    /// Rows of a leaf, nodes of a branch.
+    /// For a leaf, the indexes of its rows. For a branch, those of its child nodes.
     elements: Range<usize>,
     first_row: usize,
     page: usize,
 }
 
 impl Pages {
-    /// The buckets come in the order of their names.
+    /// Lays out the file. The buckets must be sorted by name.
     pub fn new(buckets: Vec<(&[u8], Box<dyn Rows>)>) -> Self {
         let mut file = Self { trees: Vec::new(), nodes: Vec::new(), used: FIRST_PAGES, next: 0 };
         let roots: Vec<_> =
@@ -67,7 +69,7 @@ impl Pages {
         (self.used * PAGE_BYTES) as u64
     }
 
-    /// Lay out a tree from its leaves up. Answers it as the value that a bucket is.
+    /// Lays out a tree from its leaves up, and returns the bucket value that points to it.
     fn plant(&mut self, rows: Box<dyn Rows>) -> Vec<u8> {
         let (tree, mut kind, mut level) = (self.trees.len(), LEAF, 0..rows.count());
         while kind == LEAF || level.len() > 1 {
@@ -95,7 +97,7 @@ impl Pages {
     fn meta(&self, page: usize) -> Vec<u8> {
         let mut meta = [MAGIC.to_le_bytes(), VERSION.to_le_bytes(), narrow(PAGE_BYTES), narrow(0)].concat();
         meta.extend(self.newest_bucket());
-        // A transaction writes the page of its parity.
+        // bbolt writes transaction N to meta page N % 2, so use the page number as the transaction ID.
         meta.extend([FIRST_PAGES - 1, self.used, page].into_iter().flat_map(wide));
         meta.extend(fnv1a(&meta).to_le_bytes());
         framed(page, META, 0, &meta)
@@ -138,7 +140,8 @@ impl Iterator for Pages {
     }
 }
 
-/// Elements as nodes, with the bytes of each. A node fills the pages that its first two need: bbolt wants two in a branch.
+/// Splits elements into nodes, and returns each node's elements and size. A node fills the pages that its first two
+/// elements need, because bbolt requires at least two in a branch.
 fn divide(elements: Range<usize>, size: impl Fn(usize) -> usize) -> Vec<(Range<usize>, usize)> {
     let mut nodes = Vec::new();
     let (mut start, mut bytes) = (elements.start, HEADER_BYTES);
@@ -155,17 +158,17 @@ fn divide(elements: Range<usize>, size: impl Fn(usize) -> usize) -> Vec<(Range<u
     nodes
 }
 
-/// A body behind its header, filled up to whole pages.
+/// Prepends the page header to `body`, and pads it to whole pages.
 fn framed(page: usize, kind: u16, count: usize, body: &[u8]) -> Vec<u8> {
     let pages = (HEADER_BYTES + body.len()).div_ceil(PAGE_BYTES);
-    let count = u16::try_from(count).expect("a page has room for a few hundred").to_le_bytes();
+    let count = u16::try_from(count).expect("a page has at most a few hundred elements").to_le_bytes();
     let mut bytes = [&wide(page)[..], &kind.to_le_bytes(), &count, &narrow(pages - 1), body].concat();
     bytes.resize(pages * PAGE_BYTES, 0);
     bytes
 }
 
 fn narrow(number: usize) -> [u8; 4] {
-    u32::try_from(number).expect("a node is three values at most").to_le_bytes()
+    u32::try_from(number).expect("a node is no larger than three values").to_le_bytes()
 }
 
 fn wide(number: usize) -> [u8; 8] {

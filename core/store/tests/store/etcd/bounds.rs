@@ -1,4 +1,4 @@
-//! Where ids, revisions, keys, changes and the quota end.
+//! Tests the limits on IDs, revisions, keys, changes and the quota in etcd's operations.
 
 use coracle_store::command::{self, Precondition};
 use coracle_store::limits::ROW_BYTES;
@@ -32,7 +32,8 @@ fn a_long_key_is_named_only_from_level_five_on() {
     assert!(Node::new().act(get()).result.is_ok());
 }
 
-/// Each key is written anew with what it has: a row has that twice. Answers whether the change is kept.
+/// Rewrites each key with its current value, so that the row has each value twice. Returns whether the history keeps
+/// the change.
 fn is_kept_in_a_row(count: usize, value: &[u8], content_type: &ContentType) -> bool {
     let (mut node, mut then) = (Node::new(), Vec::new());
     for key in (0..count).map(|number| kv(&format!("{number:06}"))) {
@@ -62,10 +63,10 @@ fn is_kept_in_a_row(count: usize, value: &[u8], content_type: &ContentType) -> b
     node.store.compact_revision() < reply.revision
 }
 
-/// With a longer row no snapshot could be made, for a member or for a backup.
+/// A longer row would make it impossible to create a snapshot, whether for a member or for a backup.
 #[test]
 fn the_largest_change_that_is_kept_fits_a_row_of_a_snapshot() {
-    // With its key and what the history counts beside them it is 1 MiB.
+    // With its key and the history's overhead per event, the value takes 1 MiB.
     let (value, most) = (vec![0xff; (1 << 20) - 7 - 128], CHANGE_BYTES >> 20);
     assert!(is_kept_in_a_row(most, &value, &ContentType::Binary));
     assert!(!is_kept_in_a_row(most + 1, &value, &ContentType::Binary));
