@@ -1,4 +1,4 @@
-//! ① ⑦ The service Auth: the users and roles of the cluster in etcd's words. Here it is closed, opened, and logged in to.
+//! etcd's Auth service: enables and disables authentication, logs users in, and manages users and roles.
 
 mod permission;
 pub mod roles;
@@ -20,10 +20,11 @@ use crate::gate::exit::{Exit, Note};
 use crate::wire::auth::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use crate::wire::{Bare, Nothing};
 
-/// The user that etcd asks for before it is closed, and the role that allows everything.
+/// The user that must exist before authentication is enabled, and the role that allows everything.
 const ROOT: &str = "root";
 
-/// Its revision is one that has all changes of access, as long as anybody has a name.
+/// `Auth.AuthStatus`. The auth revision is 1 while the policy is empty. Otherwise it is the revision in the header,
+/// which includes every policy change.
 pub async fn status(call: Call, _: Nothing) -> Answer<AuthStatusResponse> {
     etcd::settle_if_led(&call.app, &call.caller(), &Selection::All).await.said()?;
     let header = call.header_now();
@@ -40,11 +41,11 @@ pub async fn enable(call: Call, _: Nothing) -> Answer<Bare> {
             return Err(errors::etcd(FailedPrecondition, "root user does not have root role"));
         }
         let closed = admin::change(&call.app, call.caller(), vec![Change::Close(true)]).await;
-        // Not in the words above: etcdctl answers those by granting the role, and asks again for ever.
+        // This must not use the text above: etcdctl reacts to it by granting the role, and then retries forever.
         said_as(
             closed,
             Code::LastAdmin,
-            "root needs the rule `admin *`, and a password or to ask this with its certificate",
+            "root needs the rule `admin *`, and must either have a password or send this request with its client certificate",
         )?;
     }
     Ok(bare(&call))
@@ -62,21 +63,22 @@ pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Answer<Au
         etcd::settle_if_led(&call.app, &call.caller(), &Selection::All).await.said()?;
         if !call.app.is_closed() {
             call.app.try_etcd_login(&call.visitor, &request.name, &request.password).await;
-            // Told this, clients that have a password go on without it.
+            // On this error, clients that are configured with a password continue without it.
             return Err(errors::etcd(FailedPrecondition, "authentication is not enabled"));
         }
     }
     let AuthenticateRequest { name, password } = request;
-    // It has an exit of its own: its line is of who it wants to be, and it has none while the cluster is open.
+    // A login has its own guard: its audit entry names the claimed user, and none is written while authentication is
+    // disabled.
     let mut exit = Exit { guest: call.guest.clone(), note: Some(Note::default()) };
     let login = admin::login(&call.app, &call.visitor, &name, &Secret(password)).await;
-    // Any other failure has proven no name, and is not held against one.
+    // Other failures say nothing about the credentials, so they are not attributed to the claimed user.
     if login.as_ref().err().is_none_or(|fault| refusal_of(fault.code).is_some()) {
         exit.guest.pass = Pass::stranger(call.app.claimant(&call.visitor, &Proof::password(&name, "")));
     }
     let done = exit.leave(login.said(), false).map_err(|status| match status.code() {
         Unauthenticated => errors::invalid("authentication failed, invalid user ID or password"),
-        // Without its cause, which is written down.
+        // Drop the cause, which is already in the audit log.
         code => Status::new(code, status.message()),
     })?;
     Ok(AuthenticateResponse { header: call.header_now(), token: done.outcome.0 })
@@ -86,7 +88,7 @@ fn bare(call: &Call) -> Bare {
     Bare { header: call.header_now() }
 }
 
-/// A result in which one code has a text of its own.
+/// Converts `result` for etcd clients. An error with `code` becomes `FailedPrecondition` with etcd's `text`.
 fn said_as<T>(result: Result<T, Fault>, code: Code, text: &str) -> Answer<T> {
     result.map_err(|fault| {
         if fault.code == code {
@@ -101,7 +103,7 @@ fn mismanaged() -> Status {
     errors::invalid("invalid auth management")
 }
 
-/// The name of one that is looked for. What can be nobody's name is not found.
+/// Validates the name of a user or role to look up. An invalid name is reported as not found.
 fn sought(kind: Kind, given: &str) -> Result<Box<str>, Fault> {
     admin::name(given).map_err(|_| missing(kind, ""))
 }
@@ -110,7 +112,7 @@ fn missing(kind: Kind, name: &str) -> Fault {
     denied(&Denial::Missing(kind, name.into()))
 }
 
-/// Change one that is there.
+/// Applies `edit` to an existing user or role.
 async fn edit<T: Kept>(
     call: &Call,
     given: &str,
@@ -121,7 +123,7 @@ async fn edit<T: Kept>(
     admin::edit(&call.app, call.caller(), &name, edit).await.map(|_| bare(call))
 }
 
-/// A closed cluster keeps its `root`, as etcd does.
+/// Deletes a user or role. As in etcd, `root` cannot be deleted while authentication is enabled.
 async fn remove(call: &Call, kind: Kind, given: &str) -> Answer<Bare> {
     call.note(|| format!("name={given:?}"));
     let name = sought(kind, given).said()?;

@@ -1,4 +1,4 @@
-//! ① One call of a method, whichever door it has come by.
+//! The context and message encoding of one v3 call, shared by gRPC and the JSON gateway.
 
 use std::any::TypeId;
 use std::ops::Deref;
@@ -16,14 +16,14 @@ use crate::gate::exit::Note;
 use crate::wire::kv::TxnRequest;
 use crate::wire::{Header, Message, count};
 
-/// Of a request that writes, as at etcd.
+/// Maximum size of a write request, the same as in etcd.
 pub const WRITE_BYTES: usize = 1536 * 1024;
-/// Of any request.
+/// Maximum size of any request message.
 pub const MESSAGE_BYTES: usize = 2 * 1024 * 1024;
 
 pub type Answer<T> = Result<T, Status>;
 
-/// How messages are written.
+/// The encoding of a call's request and response messages.
 #[derive(Debug, Clone, Copy)]
 pub enum Dialect {
     Protobuf,
@@ -85,11 +85,11 @@ fn too_many_items<M: Message>() -> Status {
     })
 }
 
-/// See the module.
+/// The context that a method handler receives.
 pub struct Call {
     pub guest: Guest,
     pub dialect: Dialect,
-    /// The client would rather be told that there is no leader than wait for one.
+    /// The client sent `hasleader: true`: it prefers a `no leader` error to waiting for a leader.
     pub needs_leader: bool,
     pub note: Option<Note>,
     pub place: Option<Admitted>,
@@ -103,25 +103,25 @@ impl Deref for Call {
 }
 
 impl Call {
-    /// Say what the line of this call in the audit log is about, if it gets one.
+    /// Sets the detail of this call's audit entry, if the call is audited.
     pub fn note(&self, detail: impl FnOnce() -> String) {
         if let Some(note) = &self.note {
             note.get_or_init(detail);
         }
     }
 
-    /// What waits or streams has a place of another kind.
+    /// Releases the `--max-requests` slot. Waits and streams count against their own limits instead.
     pub fn leave_place(&mut self) {
         self.place = None;
     }
 
-    /// Who asks, owed an answer from now on.
+    /// The caller, with a deadline of `--request-timeout` from now.
     pub fn caller(&self) -> Caller {
         let now = Instant::now();
         self.pass.caller(now, now + self.app.config.request_timeout.as_duration())
     }
 
-    #[expect(clippy::unnecessary_wraps, reason = "so it stands in every answer")]
+    #[expect(clippy::unnecessary_wraps, reason = "every response has an optional header field")]
     pub fn header(&self, revision: Revision) -> Option<Header> {
         let etcd::Speaker { cluster, member, term } = etcd::speaker(&self.app);
         Some(Header {
@@ -132,13 +132,13 @@ impl Call {
         })
     }
 
-    /// Of an answer that is of no revision.
+    /// A header with the current revision, for a response that is not tied to a particular one.
     pub fn header_now(&self) -> Option<Header> {
         self.header(etcd::revision(&self.app))
     }
 }
 
-/// The result of a call of the node, in etcd's words.
+/// Converts the error of an application call to the gRPC status that etcd clients expect.
 pub trait Said<T> {
     fn said(self) -> Answer<T>;
 }

@@ -1,4 +1,4 @@
-//! ① ⑦ The service Cluster, and the change of the leader.
+//! etcd's Cluster service, and `Maintenance.MoveLeader`.
 
 use coracle_api::Code;
 use coracle_app::{etcd, member};
@@ -15,7 +15,8 @@ use crate::wire::cluster::{
 };
 use crate::wire::{Bare, Header, Nothing};
 
-/// One that was announced by its address and has not come yet has no name. An outsider is told only where clients go.
+/// Converts a member to etcd's format. A member that was added by address and has not started yet has an empty name.
+/// Unauthenticated callers do not see peer URLs.
 pub fn shown(to: &Guest, MemberStatus { id, member, voter, .. }: MemberStatus) -> Member {
     let scheme = if to.app.config.peer_tls_cert.is_some() { "https" } else { "http" };
     Member {
@@ -27,7 +28,7 @@ pub fn shown(to: &Guest, MemberStatus { id, member, voter, .. }: MemberStatus) -
     }
 }
 
-/// Members are of no revision.
+/// The member list. Its header has revision 0, because membership is not tied to a revision.
 fn members(call: &Call) -> Members {
     let members = member::all(&call.app).into_iter().map(|member| shown(call, member)).collect();
     Members { header: call.header_now().map(|header| Header { revision: 0, ..header }), members }
@@ -41,7 +42,8 @@ pub async fn list(call: Call, request: MemberListRequest) -> Answer<Members> {
     Ok(members(&call))
 }
 
-/// It is a learner until it has come and caught up, whatever is asked: an absent voter would cost the majority.
+/// `Cluster.MemberAdd`. Whatever the request says, the member is a learner until it has started and caught up, because
+/// an absent voter could cost the cluster its majority.
 pub async fn add(call: Call, request: MemberAddRequest) -> Answer<MemberAddResponse> {
     let url = request.peer_urls.first().and_then(|url| url.parse::<http::Uri>().ok());
     let url = url.filter(|url| matches!(url.scheme_str(), Some("http" | "https")) && url.port().is_some());
@@ -60,7 +62,7 @@ pub async fn remove(call: Call, request: MemberRequest) -> Answer<Members> {
     call.note(|| format!("id={}", request.id));
     member::remove(&call.app, call.caller(), request.id).await.said()?;
     let mut rest = members(&call);
-    // This node may learn of it a moment later.
+    // This node may not have applied the removal yet.
     rest.members.retain(|member| member.id != request.id);
     Ok(rest)
 }
@@ -80,7 +82,9 @@ pub async fn promote(call: Call, request: MemberRequest) -> Answer<Members> {
 }
 
 pub async fn update(_: Call, _: Nothing) -> Answer<Bare> {
-    Err(errors::unsupported("a member tells its own address: start it with --advertise-peer"))
+    Err(errors::unsupported(
+        "MemberUpdate is not supported: each member announces its own address; restart it with --advertise-peer",
+    ))
 }
 
 pub async fn move_leader(call: Call, request: MoveLeaderRequest) -> Answer<Bare> {

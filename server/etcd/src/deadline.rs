@@ -1,4 +1,4 @@
-//! ① The `grpc-timeout` header: a call that is still running at its deadline ends with `DEADLINE_EXCEEDED`.
+//! Enforces the `grpc-timeout` header: a call that is still running at its deadline ends with `DEADLINE_EXCEEDED`.
 
 use std::task::Poll;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub fn of(headers: &HeaderMap) -> Option<Instant> {
     Instant::now().checked_add(unit.checked_mul(count.parse().ok()?)?)
 }
 
-/// Dropping the call has the same effect as a cancellation by the client.
+/// Runs `call` until the deadline. Dropping it then has the same effect as a cancellation by the client.
 pub async fn call<T>(deadline: Option<Instant>, call: impl Future<Output = Answer<T>>) -> Answer<T> {
     match deadline {
         Some(deadline) => timeout_at(deadline, call).await.unwrap_or_else(|_| Err(exceeded())),

@@ -1,4 +1,4 @@
-//! ① Which requests are etcd's, and by which of its doors they come.
+//! Recognizes the requests that belong to etcd, and routes each to gRPC, the JSON gateway, v2 or a health endpoint.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -15,21 +15,22 @@ use crate::message::Response;
 use crate::methods::{self, Method};
 use crate::{gateway, grpc, health, v2};
 
-/// Where a request leads. `None` is a method that there is not.
+/// The route of an etcd request.
 #[derive(Clone, Copy)]
 pub struct Route(Door);
 
+/// The API that serves a request. `None` stands for an unknown method.
 #[derive(Clone, Copy)]
 enum Door {
     Grpc(Option<&'static Method>),
     Json(Option<&'static Method>),
     V2(v2::Route),
     Health,
-    /// `/livez/NAME` or `/readyz/NAME`, by the route that it is counted under.
+    /// `/livez/NAME` or `/readyz/NAME`, with its `route` label for metrics.
     Check(&'static str),
 }
 
-/// The route of a request, if it is one for etcd.
+/// Returns the route of a request, or `None` if the request is not for an etcd API.
 #[must_use]
 pub fn route<B>(request: &Request<B>) -> Option<Route> {
     let path = request.uri().path();
@@ -64,7 +65,8 @@ pub fn reject_host<B>(request: &Request<B>, message: &str) -> Response {
     response
 }
 
-/// Only by HTTP/2, which a browser speaks with nobody whose certificate is not for the name that it has asked for.
+/// gRPC is recognized only on HTTP/2. A browser uses HTTP/2 only with a server whose certificate matches the requested
+/// host name.
 fn is_grpc<B>(request: &Request<B>) -> bool {
     let named = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let rest = named.and_then(|named| named.strip_prefix(b"application/grpc"));
@@ -72,7 +74,7 @@ fn is_grpc<B>(request: &Request<B>) -> bool {
 }
 
 impl Route {
-    /// What it is counted under.
+    /// The `route` label for metrics. Empty for an unknown method.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self.0 {
@@ -89,13 +91,13 @@ impl Route {
         matches!(self.0, Door::Grpc(_))
     }
 
-    /// Whether the time of its answer is that of a wait, which says nothing of the node.
+    /// Whether the call waits for a lock or an election, so that its duration says nothing about the node's latency.
     #[must_use]
     pub fn waits(self) -> bool {
         matches!(self.0, Door::Grpc(Some(method)) | Door::Json(Some(method)) if method.waits())
     }
 
-    /// Answer the request. It takes its own place among those that are worked on.
+    /// Serves the request. This includes admission under `--max-requests`.
     pub fn answer<B>(
         self,
         app: App,
@@ -110,7 +112,7 @@ impl Route {
     }
 
     async fn serve(self, app: App, visitor: Arc<Visitor>, request: Request<Intake>) -> Response {
-        // What was made of the body takes its room until the answer is there.
+        // The decoded body counts against `--max-unsent` until the response is ready.
         let _load = request.body().load.clone();
         match self.0 {
             Door::Grpc(method) => grpc::answer(app, visitor, method, request).await,

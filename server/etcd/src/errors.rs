@@ -1,4 +1,6 @@
-//! ⑦ From a [`Fault`] to etcd's errors. Clients compare their texts letter by letter, and repeat a write by them.
+//! Maps a [`Fault`] to etcd's errors.
+//!
+//! The texts must match etcd's byte for byte: clients compare them, and decide from them whether to retry a write.
 
 use std::error::Error;
 use std::fmt;
@@ -17,7 +19,7 @@ pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compac
 pub const NO_LEASE: &str = "etcdserver: requested lease not found";
 const NO_SPACE: &str = "mvcc: database space exceeded";
 
-/// An error with the text that etcd has for it.
+/// An error with etcd's `etcdserver:` prefix.
 pub fn etcd(code: Grpc, text: &str) -> Status {
     Status::new(code, format!("etcdserver: {text}"))
 }
@@ -30,24 +32,24 @@ pub fn no_leader() -> Status {
     etcd(Grpc::Unavailable, "no leader")
 }
 
-/// Also what is said to who has no token.
+/// `user name is empty`, which etcd also returns to a client that sends no token.
 pub fn nameless() -> Status {
     invalid("user name is empty")
 }
 
-/// A message of so many bytes is over the limit.
+/// The error for a message of `bytes` that exceeds [`MESSAGE_BYTES`].
 pub fn too_long(bytes: usize) -> Status {
     Status::resource_exhausted(format!(
         "grpc: received message larger than max ({bytes} vs. {MESSAGE_BYTES})"
     ))
 }
 
-/// What is not there, and what to do instead.
+/// The error for an unsupported feature. `instead` names the alternative.
 pub fn unsupported(instead: &str) -> Status {
     Status::unimplemented(format!("coracle: {instead}"))
 }
 
-/// The fault behind a status, for the audit log. It is not sent.
+/// The error that caused a status. It is kept for the audit log and is not sent to the client.
 #[derive(Debug)]
 struct Cause(Fault);
 
@@ -68,7 +70,7 @@ pub fn cause(status: &Status) -> Option<&Fault> {
     status.source()?.downcast_ref().map(|Cause(fault)| fault)
 }
 
-/// As the audit log calls it.
+/// The error code that the audit log records for a status.
 pub fn code(status: &Status) -> Code {
     match (cause(status), status.code()) {
         (Some(fault), _) => fault.code,
@@ -119,7 +121,7 @@ fn worded(fault: &Fault) -> Status {
         Code::RoleNotFound => etcd(Grpc::FailedPrecondition, "role name not found"),
         Code::LastAdmin => invalid("invalid auth management"),
         Code::KeyNotFound => invalid("key not found"),
-        // Only here does a client choose the id of a session.
+        // A duplicate session id. Only etcd's `LeaseGrant` lets a client choose the id.
         Code::Internal if fault.facts.iter().any(|(name, _)| *name == "session") => {
             etcd(Grpc::FailedPrecondition, "lease already exists")
         }
@@ -135,7 +137,7 @@ fn worded(fault: &Fault) -> Status {
         | Code::LimitReached => etcd(Grpc::ResourceExhausted, "too many requests"),
         Code::TooLarge if has("limit", "body_bytes") => invalid("request is too large"),
         Code::NotImplemented => etcd(Grpc::FailedPrecondition, "not capable"),
-        // Who is told of no leader takes it that nothing was done.
+        // Clients take `no leader` to mean that nothing was applied, so an unknown outcome is reported as a timeout.
         Code::CommitTimeout => etcd(Grpc::Unavailable, "request timed out"),
         Code::NoLeader if fault.effect == Effect::Unknown => etcd(Grpc::Unavailable, "request timed out"),
         Code::NoLeader => no_leader(),
@@ -149,7 +151,7 @@ fn worded(fault: &Fault) -> Status {
     }
 }
 
-/// The status of HTTP by which the gateway says a code.
+/// The HTTP status that the JSON gateway returns for a gRPC code.
 pub fn http_status(code: Grpc) -> StatusCode {
     match code {
         Grpc::Ok => StatusCode::OK,

@@ -1,4 +1,6 @@
-//! ① Who asks, and whether that one may: the one gate of gRPC, JSON and version 2. What is checked later: [`exit`].
+//! Authenticates and authorizes callers of gRPC, the JSON gateway and v2 before a method runs.
+//!
+//! The checks that follow the method are in [`response_guard`].
 
 pub mod exit;
 
@@ -9,27 +11,30 @@ use coracle_app::{App, Fault};
 use coracle_store::Family;
 use coracle_store::access::{Names, Need, Privilege, Verb};
 
-/// What a method needs.
+/// The authentication and permissions that a method requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Nothing, and nobody is asked for a name: it tells nothing, or has a password of its own.
+    /// Credentials are ignored: the method reveals nothing, or checks a password itself.
     Unasked,
-    /// Nothing, for clients ask it before they log in. An outsider is told less.
+    /// Credentials are optional, because clients call the method before they log in. Anonymous callers see less.
     Anybody,
-    /// A name. The log judges the rest.
+    /// An authenticated caller. The state machine authorizes the write when it applies the entry.
     Writes,
-    /// A name, and what the method demands. That is judged again before the answer leaves.
+    /// An authenticated caller with the permissions that the method demands. They are checked again before the response
+    /// is sent.
     Reads,
+    /// The given verb on the `cluster` resource.
     Cluster(Verb),
     /// The permission to read the access configuration.
     Inspects,
-    /// The permission to save a backup. It is checked like [`Self::Rescues`].
+    /// The permission to save a backup. It is checked like [`Self::AdminWithoutQuorum`].
     SavesBackup,
-    /// The permission to add a node. It is checked like [`Self::Administers`].
+    /// The permission to add a node. It is checked like [`Self::Admin`].
     Joins,
-    /// An administrator, by all that was acknowledged anywhere.
+    /// An administrator, confirmed by a linearizable read of the policy.
     Administers,
-    /// The same; but without a majority, when it is needed most, by what this node knows.
+    /// Like [`Self::Admin`], but falls back to this node's copy of the policy, because these methods are needed most
+    /// when there is no majority.
     Rescues,
 }
 
@@ -45,7 +50,7 @@ impl Access {
         )
     }
 
-    /// Whether its answer has what no entry of the log has judged.
+    /// Whether the response contains data that no log entry has authorized.
     pub fn reads(self) -> bool {
         matches!(
             self,
@@ -63,25 +68,25 @@ impl Access {
     }
 }
 
-/// The caller of one call.
+/// The client of one call, with its connection and auth context.
 #[derive(Clone)]
 pub struct Guest {
     pub app: App,
     pub visitor: Arc<Visitor>,
     pub pass: Pass,
-    /// A stranger to a closed cluster, in a call that is for [`Access::Anybody`].
+    /// Authentication is enabled and the caller is anonymous, in a call that is [`MethodAccess::AuthOptional`].
     pub is_outsider: bool,
-    /// What the audit log says that it has called.
+    /// The method or route, as the audit log records it.
     what: &'static str,
 }
 
 impl Guest {
-    /// One who has not entered yet.
+    /// Creates a caller that has not been authenticated yet.
     pub fn new(app: App, visitor: Arc<Visitor>, what: &'static str) -> Self {
         Self { app, pass: visitor.pass(), visitor, is_outsider: false, what }
     }
 
-    /// Find out who it is, count its request unless that `is_free`, and demand what the method needs.
+    /// Authenticates the caller, counts the request against its rate limit unless `is_free`, and checks `access`.
     pub async fn enter(
         &mut self,
         access: Access,
@@ -112,7 +117,7 @@ impl Guest {
     }
 
     async fn identify(&mut self, access: Access, proof: &Proof) -> Result<(), Fault> {
-        // A wrong password is never passed over: it could be guessed without a line in the audit log.
+        // A wrong password is never ignored, because it could then be guessed without an entry in the audit log.
         let may_stay_out = access == Access::Anybody && !matches!(proof, Proof::Password(..));
         if may_stay_out && !matches!(proof, Proof::Token(_)) {
             self.is_outsider = self.app.is_closed();
@@ -129,7 +134,7 @@ impl Guest {
         Ok(())
     }
 
-    /// Demand `admin *` or a part of it, for an operation that the log does not authorize.
+    /// Requires `admin *` or a part of it, for an operation that the state machine does not authorize.
     pub async fn administer(&self, access: Access) -> Result<(), Fault> {
         self.demand(|| access.administrative_need()).await?;
         match self.pass.confirm(&self.app).await {
@@ -138,23 +143,23 @@ impl Guest {
         }
     }
 
-    /// Ask for a right. It is not even worked out for a stranger in an open cluster.
+    /// Requires a permission. `need` is not evaluated for an anonymous caller while authentication is disabled.
     pub async fn demand(&self, need: impl FnOnce() -> Need) -> Result<(), Fault> {
         if self.pass.skips_checks() { Ok(()) } else { Box::pin(self.pass.demand(&self.app, need())).await }
     }
 
-    /// Whether it may be told how much the cluster holds and does.
+    /// Whether the caller may see the cluster's sizes and activity counters, which takes `read cluster`.
     pub fn sees_counts(&self) -> bool {
         !self.is_outsider && self.pass.sight().reads(|| Some(Names::all(Family::CLUSTER)))
     }
 
-    /// Write a line into the audit log.
+    /// Writes an audit entry for this call.
     pub fn audit(&self, detail: &str, ending: Ending) {
         let deed = Deed { visitor: &self.visitor, who: &self.pass.principal.0, what: self.what, detail };
         self.app.audit(deed, ending);
     }
 
-    /// Write one if this is a refusal of the caller. Answers whether it is.
+    /// Writes an audit entry if `fault` means that the caller was denied. Returns whether it does.
     pub fn refused(&self, fault: &Fault) -> bool {
         let is_refusal = refusal_of(fault.code).is_some();
         if is_refusal {

@@ -1,4 +1,6 @@
-//! ① ⑦ The door for JSON: `POST /v3/…`, whatever the body says it is. A stream is one document after the other.
+//! The JSON gateway, which serves `POST /v3/…` regardless of the request's content type.
+//!
+//! A stream is a sequence of JSON documents.
 
 mod documents;
 
@@ -60,7 +62,7 @@ impl Input for Documents {
     }
 }
 
-/// Each answer on a line, and in a piece of its own: some clients take a chunk for a document.
+/// Sends each response on its own line and in its own chunk, because some clients parse each chunk as one document.
 fn lines(answers: Answers) -> Response {
     let line = |has_failed: &mut bool, answer: Answer<Vec<u8>>| {
         let line = match &answer {
@@ -84,7 +86,7 @@ fn lines(answers: Answers) -> Response {
     streamed(JSON, answers.scan(false, line))
 }
 
-/// Older clients read `error`, newer ones `message`.
+/// Builds an error response. Older clients read `error`, newer ones `message`.
 pub fn refusal(status: &Status) -> Response {
     let body =
         json!({"error": status.message(), "code": i32::from(status.code()), "message": status.message()});

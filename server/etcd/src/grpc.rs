@@ -1,4 +1,6 @@
-//! ① ⑦ The door for gRPC. tonic frames the messages; they pass it as bytes, so that it is compiled once for all methods.
+//! The gRPC transport.
+//!
+//! tonic only frames the messages. They pass through it as bytes, so that it is compiled once for all methods.
 
 use std::sync::Arc;
 
@@ -44,7 +46,7 @@ pub async fn answer(
         None => body.map_err(Into::into).boxed_unsync(),
     };
     let mut response = Response::from_parts(head, body);
-    // What it is counted as: for HTTP it is a success.
+    // gRPC errors have HTTP status 200, so attach the status under which the metrics count this one.
     if let Some(failure) = failure {
         response.extensions_mut().insert(failure);
     }
@@ -60,17 +62,17 @@ fn large(message: Vec<u8>) -> Answer<tonic::Response<Answers>> {
     let too_long = |_| {
         let bytes = message.len();
         Status::resource_exhausted(format!(
-            "coracle: a response is at most 4 GiB, set a limit on the range bytes={bytes}"
+            "coracle: the response exceeds the maximum of 4 GiB; set a limit on the range bytes={bytes}"
         ))
     };
-    // Not compressed, and the length.
+    // The gRPC message prefix: a zero byte for "not compressed", then the length.
     let prefix = [&[0][..], &u32::try_from(message.len()).map_err(too_long)?.to_be_bytes()].concat();
     let mut response = tonic::Response::new(stream::empty().boxed());
     response.extensions_mut().insert(Large([prefix.into(), message.into()]));
     Ok(response)
 }
 
-/// One call, or why it is refused.
+/// A tonic service for a single call. It holds the call, or the error that rejects it.
 struct Service(Option<Answer<(Arrival, App)>>, Load);
 
 impl StreamingService<Bytes> for Service {
@@ -104,7 +106,9 @@ impl Input for Messages {
         match tokio::time::timeout(self.app.config.body_timeout.as_duration(), self.stream.next()).await {
             Ok(Some(first)) => self.load.unpacked(&self.app, first.map_err(too_large)?),
             Ok(None) => Err(Status::internal("the request has no message")),
-            Err(_) => Err(Status::deadline_exceeded("the request did not come in time")),
+            Err(_) => {
+                Err(Status::deadline_exceeded("timed out waiting for the request message (--body-timeout)"))
+            }
         }
     }
 
@@ -118,18 +122,18 @@ impl Input for Messages {
     }
 }
 
-/// A message over the limit, as gRPC's other servers refuse it.
+/// Rewords tonic's error for an oversized message to match other gRPC servers.
 fn too_large(status: Status) -> Status {
     let bytes = status.message().split(' ').find_map(|word| word.parse().ok());
     bytes.filter(|_| status.code() == Code::OutOfRange).map_or(status, errors::too_long)
 }
 
-/// Messages as they are.
+/// A codec that passes messages through as bytes.
 #[derive(Clone, Copy)]
 struct Raw;
 
 impl Raw {
-    /// Most messages are short, and a buffer is made for each call.
+    /// Small initial buffers, because most messages are short and each call allocates its own.
     fn buffers() -> BufferSettings {
         BufferSettings::new(512, 32 * 1024)
     }

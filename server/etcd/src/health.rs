@@ -1,4 +1,4 @@
-//! ① ⑦ etcd's HTTP health endpoints: `/health`, `/livez/NAME` and `/readyz/NAME`.
+//! etcd's HTTP health endpoints: `/health`, `/livez/NAME` and `/readyz/NAME`.
 
 use coracle_app::{App, etcd, health, member};
 use http::{StatusCode, Uri};
@@ -10,7 +10,8 @@ use crate::message::{Response, whole};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// `GET /health`: as `/readyz`, or as `/livez` with `serializable=true`; and no alarm is on but for those of `exclude=`.
+/// `GET /health`. Runs the checks of `/readyz`, or those of `/livez` with `serializable=true`. An active alarm also
+/// fails it, unless `exclude=` names the alarm.
 pub async fn health(app: &App, uri: &Uri) -> Response {
     let has = |pair: &str| uri.query().is_some_and(|query| query.split('&').any(|given| given == pair));
     let checks = if has("serializable=true") {
@@ -19,9 +20,9 @@ pub async fn health(app: &App, uri: &Uri) -> Response {
         health::is_ready(app, app.deadline()).await
     };
     let alarm = alarms(app).into_iter().find(|(_, name)| !has(&format!("exclude={name}")));
-    // These two are the alarms.
+    // These two checks are reported as alarms.
     let mut others = checks.into_iter().filter(|(name, _)| !["space", "hash"].contains(name));
-    // Anybody may ask: a closed cluster says only which check fails.
+    // The endpoint needs no credentials, so with authentication enabled it reveals only the name of the failed check.
     let told = |(name, wrong): (&str, Option<String>)| {
         wrong.map(|it| if app.is_closed() { name.to_owned() } else { it })
     };

@@ -1,4 +1,4 @@
-//! ① The body of a request as it arrives. It counts against `--max-unsent` if it is large, or if its request is queued.
+//! Meters a request body as it arrives. It counts against `--max-unsent` if it is large, or if its request is queued.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,17 +16,17 @@ use crate::{errors, message};
 /// The memory of a queued request apart from its body: its task, its headers and its HTTP/2 stream.
 const QUEUED_BYTES: usize = 8 * 1024;
 
-/// What has come of the message at hand. It counts against `--max-unsent` for as long as a clone of this lives.
+/// The bytes received of the current message. They count against `--max-unsent` until the last clone is dropped.
 #[derive(Clone, Default)]
 pub struct Load(Arc<Mutex<(usize, Option<TakenIn>)>>);
 
 impl Load {
-    /// A message of a stream is whole: the next one is counted by itself.
+    /// Releases the reservation after a complete message of a stream, so that the next message is counted separately.
     pub fn clear(&self) {
         *self.lock() = (0, None);
     }
 
-    /// A message that came compressed counts as what it has become.
+    /// Counts a compressed message at its decompressed size.
     pub fn unpacked(&self, app: &App, message: Bytes) -> Result<Bytes, Status> {
         let more = message.len().saturating_sub(self.lock().0);
         if more == 0 || self.add(app, more) { Ok(message) } else { Err(overloaded()) }
@@ -44,7 +44,7 @@ impl Load {
         Err(Fault::new(Code::Overloaded, "queued requests exceed three quarters of --max-unsent"))
     }
 
-    /// False if there is no room for large bodies.
+    /// Counts `more` bytes. Returns false if they would exceed `--max-unsent`.
     fn add(&self, app: &App, more: usize) -> bool {
         let (bytes, taken_in) = &mut *self.lock();
         *bytes += more;
@@ -61,7 +61,7 @@ fn overloaded() -> Status {
     errors::status(&Fault::new(Code::Overloaded, "requests in transit exceed --max-unsent"))
 }
 
-/// See the module.
+/// A request body that counts its bytes, and fails with an overload error if they exceed `--max-unsent`.
 pub struct Intake {
     body: message::Body,
     app: App,

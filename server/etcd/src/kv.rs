@@ -1,4 +1,4 @@
-//! ① ⑦ The service KV.
+//! etcd's KV service.
 
 mod asked;
 
@@ -21,7 +21,7 @@ use crate::wire::{Bare, Header};
 
 pub use asked::{key, keys, lease, writable};
 
-/// Keys and values in one message of a streamed range, in bytes, and one more.
+/// A message of a streamed range ends with the key-value pair that takes it to this many bytes.
 const CHUNK_BYTES: usize = 1024 * 1024;
 /// A message shares a longer key or value with the state instead of copying it.
 const COPIED_BYTES: usize = 128;
@@ -34,7 +34,8 @@ pub async fn range(call: Call, request: RangeRequest) -> Answer<RangeResponse> {
     Ok(ranged(call.header(revision), &found))
 }
 
-/// All is found at once, for the values are shared; they are copied a message at a time.
+/// `KV.RangeStream`. Reads the whole range at once, which is cheap because values are shared, and copies them one
+/// message at a time.
 pub async fn range_stream(
     call: Call,
     request: RangeRequest,
@@ -69,7 +70,7 @@ pub async fn delete(call: Call, request: DeleteRangeRequest) -> Answer<DeleteRan
     one(&call, step).await?.delete.ok_or_else(odd)
 }
 
-/// Delete one key; answers the header.
+/// Deletes one key and returns the response header.
 pub async fn delete_key(call: &Call, key: Key) -> Answer<Option<Header>> {
     Ok(one(call, Step::Delete(Keys::One(key), false)).await?.delete.ok_or_else(odd)?.header)
 }
@@ -84,7 +85,8 @@ async fn one(call: &Call, step: Step) -> Answer<ResponseOp> {
     done.steps.first().map(|(_, stepped)| response(call.header(revision), stepped)).ok_or_else(odd)
 }
 
-/// Refuse here what the log would, and count that against the caller's rate. A no is never of the past.
+/// Denies a transaction that the state machine would deny, and counts the denial against the caller's rate limit.
+/// A denial is confirmed against the current policy, so it is never stale.
 async fn allowed(call: &Call, transaction: &Transaction) -> Answer<()> {
     if call.pass.skips_checks() || call.pass.check_etcd(&call.app, transaction).is_ok() {
         return Ok(());
@@ -94,7 +96,7 @@ async fn allowed(call: &Call, transaction: &Transaction) -> Answer<()> {
     call.pass.check_etcd(&call.app, transaction).said()
 }
 
-/// A put that keeps the value or the lease tells whether its key is there.
+/// Requires read permission for each put with `ignore_value` or `ignore_lease`, which reveals whether its key exists.
 async fn may_keep(call: &Call, transaction: &Transaction) -> Answer<()> {
     for step in transaction.then.iter().chain(&transaction.otherwise) {
         match step {
@@ -109,7 +111,7 @@ async fn may_keep(call: &Call, transaction: &Transaction) -> Answer<()> {
 }
 
 fn odd() -> Status {
-    Status::internal("coracle: the log answered something unexpected")
+    Status::internal("coracle: the state machine returned an unexpected reply")
 }
 
 pub async fn txn(call: Call, request: TxnRequest) -> Answer<TxnResponse> {
@@ -133,7 +135,7 @@ pub async fn txn(call: Call, request: TxnRequest) -> Answer<TxnResponse> {
     let mut operations = request.success.iter().chain(&request.failure);
     let is_local =
         operations.all(|operation| operation.range.as_ref().is_some_and(|range| range.serializable));
-    // Comparisons alone are no serializable read: nobody has said so.
+    // A transaction with only comparisons is not serializable, because no operation has asked for that.
     let is_local = is_local && !(request.success.is_empty() && request.failure.is_empty());
     let judged = || call.pass.check_etcd(&call.app, &transaction).said();
     let read = kv::read(&call.app, &call.caller(), &transaction, is_local).await;
@@ -148,7 +150,8 @@ pub async fn compact(call: Call, request: RevisionRequest) -> Answer<Bare> {
     Ok(Bare { header: call.header(revision) })
 }
 
-/// Coracle's own: for who brings keys over from an etcd whose revisions clients still have.
+/// `/v3/coracle/leap`, a Coracle extension. Raises the revision when keys are imported from an etcd cluster whose
+/// revisions clients still hold.
 pub async fn leap(call: Call, request: LeapRequest) -> Answer<Bare> {
     call.note(|| format!("revision={} dry_run={}", request.revision, request.dry_run));
     let to = Revision(request.revision.try_into().unwrap_or_default());
@@ -157,7 +160,7 @@ pub async fn leap(call: Call, request: LeapRequest) -> Answer<Bare> {
     } else {
         kv::leap(&call.app, call.caller(), to).await
     };
-    // As a want of room it would be asked again and again.
+    // Clients would retry `ResourceExhausted` forever.
     let revision = revision.map_err(|fault| match fault.code {
         Code::TooLarge => Status::out_of_range(fault.into_reason().detail),
         _ => errors::status(&fault),
@@ -165,7 +168,7 @@ pub async fn leap(call: Call, request: LeapRequest) -> Answer<Bare> {
     Ok(Bare { header: call.header(revision?) })
 }
 
-/// A key as the owner of its name's bytes.
+/// Lets `Bytes` share the name of a key without copying it.
 struct Name(Key);
 
 impl AsRef<[u8]> for Name {
@@ -206,7 +209,7 @@ fn ranged(header: Option<Header>, found: &Found) -> RangeResponse {
     }
 }
 
-/// The header of a step has only its revision.
+/// Builds a transaction's response. The header of each operation contains only its revision.
 fn transacted(header: Option<Header>, done: &Transacted) -> TxnResponse {
     let step = |(revision, stepped): &(Revision, Stepped)| {
         response(Some(Header { revision: revision.0.cast_signed(), ..Header::default() }), stepped)

@@ -1,4 +1,4 @@
-//! ① ⑦ The service Lease. Times are whole seconds.
+//! etcd's Lease service. All TTLs are whole seconds.
 
 use bytes::Bytes;
 use coracle_api::Code::PermissionDenied;
@@ -19,9 +19,9 @@ use crate::wire::lease::{
 use crate::wire::{Bare, Nothing};
 use crate::{errors, kv};
 
-/// A shorter lease is given this ttl, as by etcd: it would not outlast an election.
+/// Minimum TTL in seconds. As in etcd, a shorter TTL is raised to this, because the lease would not survive an election.
 const SHORTEST: i64 = 2;
-/// Renewals of one stream that are under way at once. A client renews all of its leases on one.
+/// Maximum concurrent renewals per stream. A client renews all of its leases on one stream.
 const AT_ONCE: usize = 1_024;
 
 pub async fn grant(call: Call, request: GrantRequest) -> Answer<Granted> {
@@ -49,7 +49,7 @@ pub async fn revoke(call: Call, request: Lease) -> Answer<Bare> {
     Ok(Bare { header: call.header(revision) })
 }
 
-/// One answer to each request, in their order. A lease that has ended has no time left; that is no error.
+/// `Lease.LeaseKeepAlive`. Sends one response per request, in order. An expired lease gets a TTL of 0, not an error.
 pub fn keep_alive(
     call: Call,
     requests: impl Stream<Item = Answer<Lease>> + Send + 'static,
@@ -85,7 +85,8 @@ pub fn keep_alive(
     Ok(both.take_while(|answer| future::ready(answer.is_some())).filter_map(future::ready))
 }
 
-/// One that the caller may not keep alive is as one that has ended: an error would end the renewals of all others.
+/// Whether the caller may renew the lease. If not, the lease is reported as expired, because an error would end the
+/// renewals of all other leases on the stream.
 async fn may_renew(call: &Call, id: SessionId) -> Answer<bool> {
     match call.pass.another().demand(&call.app, Want::Session(id, Use::Renew)).await {
         Err(fault) if lease::is_gone(&fault) => Ok(false),
@@ -105,7 +106,7 @@ pub async fn time_to_live(call: Call, request: TimeToLiveRequest) -> Answer<Time
         call.demand(|| Verb::Read.on(Names::One(key.clone()))).await.said()?;
     }
     Ok(TimeToLiveResponse {
-        // Some of its time has always passed.
+        // Some time has always passed, so the remaining TTL is less than the granted one.
         ttl: left.as_secs().min(ttl.0.saturating_sub(1) / 1000).cast_signed(),
         granted_ttl: (ttl.0 / 1000).cast_signed(),
         keys: keys.iter().map(|key| Bytes::copy_from_slice(key.name())).collect(),

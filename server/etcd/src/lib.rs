@@ -1,6 +1,6 @@
-//! ① ⑦ The protocols of etcd: version 3 by gRPC and by JSON, from one table of methods, and version 2.
+//! Serves etcd's protocols: v3 over gRPC and JSON, from one table of methods, and v2.
 //!
-//! What is routed stands in [`methods`]; what differs from etcd in `docs/migration/etcd-compatibility.md`.
+//! [`methods`] lists the v3 methods. `docs/migration/etcd-compatibility.md` lists the differences from etcd.
 
 mod call;
 mod deadline;

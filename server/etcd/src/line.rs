@@ -1,4 +1,6 @@
-//! ① ⑦ The services Lock and Election. At etcd they are clients of its other services, and their errors have no code.
+//! etcd's Lock and Election services.
+//!
+//! etcd implements them as clients of its other services, so their errors have the gRPC code `Unknown`.
 
 use bytes::Bytes;
 use coracle_api::Code;
@@ -30,7 +32,8 @@ async fn demand(call: &Call, verb: Verb, name: &[u8]) -> Answer<()> {
     call.demand(|| verb.on(line::line(name).names())).await.said()
 }
 
-/// All is demanded before the log is asked: nobody judges what is taken back for a caller that leaves.
+/// Joins the wait queue and waits to be first. All permissions are checked before anything is proposed, because the
+/// cleanup for a caller that disconnects runs without authorization.
 async fn wait(call: &mut Call, request: &LineRequest, value: Option<Value>) -> Answer<Turn> {
     kv::writable(request)?;
     demand(call, Verb::Write, &request.name).await?;

@@ -1,4 +1,4 @@
-//! ① ⑦ The service Maintenance, and the gRPC health check.
+//! etcd's Maintenance service, and the gRPC health check.
 
 use coracle_app::access::Ending;
 use coracle_app::etcd::{VERSION, kv};
@@ -14,11 +14,11 @@ use crate::wire::cluster::{
 use crate::wire::kv::RevisionRequest;
 use crate::wire::{Bare, Nothing};
 
-/// Alarms, by their numbers.
+/// The values of etcd's `AlarmType`.
 const NOSPACE: i32 = 1;
 const CORRUPT: i32 = 2;
 
-/// Of this node. They are what is so, and end by themselves.
+/// This node's active alarms. They reflect its current state, and clear when their cause does.
 pub fn alarms(app: &App) -> Vec<(i32, &'static str)> {
     let alarms =
         [(health::is_full(app), (NOSPACE, "NOSPACE")), (cluster::status(app).diverged, (CORRUPT, "CORRUPT"))];
@@ -32,7 +32,7 @@ pub async fn status(call: Call, _: Nothing) -> Answer<StatusResponse> {
         alarms(&call.app).into_iter().map(|(_, name)| format!("memberID:{} alarm:{name} ", status.id));
     let sees_counts = call.sees_counts();
     let count = |count: u64| if sees_counts { count } else { 0 };
-    // Tools divide by it.
+    // Never 0, because tools divide by it.
     let size = count(status.live_bytes).max(1).cast_signed();
     Ok(StatusResponse {
         header: call.header_now(),
@@ -62,13 +62,17 @@ pub async fn alarm(call: Call, request: AlarmRequest) -> Answer<AlarmResponse> {
             call.audit("action=DEACTIVATE", Ending::Done(call.app.revision()));
             found.clear();
         }
-        _ => return Err(errors::unsupported("alarms come and go with their causes")),
+        _ => {
+            return Err(errors::unsupported(
+                "alarms cannot be activated manually; they are raised and cleared automatically",
+            ));
+        }
     }
     let alarms = found.into_iter().map(|(alarm, _)| Alarm { member: call.app.id(), alarm }).collect();
     Ok(AlarmResponse { header: call.header_now(), alarms })
 }
 
-/// There is nothing to do: a checkpoint gives back its room by itself.
+/// `Maintenance.Defragment`. Does nothing, because the checkpoint releases unused space automatically.
 pub async fn defragment(_: Call, _: Nothing) -> Answer<Bare> {
     Ok(Bare::default())
 }
@@ -90,10 +94,10 @@ pub async fn hash_kv(call: Call, request: RevisionRequest) -> Answer<HashRespons
 }
 
 pub async fn downgrade(_: Call, _: Nothing) -> Answer<Bare> {
-    Err(errors::unsupported("to keep the way back, upgrade with --hold-level"))
+    Err(errors::unsupported("Downgrade is not supported; to be able to roll back, upgrade with --hold-level"))
 }
 
-/// gRPC's own check, which probes of Kubernetes make.
+/// The standard gRPC health check, which Kubernetes gRPC probes call.
 pub async fn check(call: Call, _: Nothing) -> Answer<HealthResponse> {
     Ok(HealthResponse { status: if call.app.is_leaving() { 2 } else { 1 } })
 }

@@ -1,4 +1,4 @@
-//! ① ⑦ Requests and answers of HTTP with their bodies, as they pass between a connection and these doors.
+//! The HTTP request and response types that the etcd APIs exchange with a connection, and functions for their bodies.
 
 use std::error::Error;
 
@@ -16,14 +16,14 @@ use tonic::Status;
 
 use crate::intake::Intake;
 
-/// Of a body that is no gRPC: the largest request that etcd takes, in base64 or percent-encoding.
+/// Maximum size of a non-gRPC body. It fits the largest request that etcd accepts, in base64 or percent-encoding.
 pub const BODY_BYTES: usize = 4 * 1024 * 1024;
 
 pub type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 pub type Request = http::Request<Intake>;
 pub type Response = http::Response<Body>;
 
-/// An answer that is there.
+/// A response with a complete body.
 pub fn whole(status: StatusCode, content_type: &'static str, bytes: impl Into<Bytes>) -> Response {
     let bytes = bytes.into();
     let length = HeaderValue::from(bytes.len());
@@ -33,7 +33,7 @@ pub fn whole(status: StatusCode, content_type: &'static str, bytes: impl Into<By
     response
 }
 
-/// An answer whose head goes out now, and each piece when it comes.
+/// A streaming response. Its headers are sent immediately, and each chunk when it is ready.
 pub fn streamed(content_type: &'static str, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     typed(content_type, StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece)))).boxed_unsync())
 }
@@ -47,7 +47,7 @@ pub fn packed(app: &App, content_type: &'static str, json: Packed) -> Response {
     response
 }
 
-/// Say when to come again, if a limit of the caller is the cause of an answer.
+/// Adds `Retry-After` if the error was caused by one of the caller's limits.
 pub fn with_retry(mut response: Response, cause: Option<&Fault>) -> Response {
     if cause.is_some_and(|fault| matches!(fault.code, Code::RateLimited | Code::LimitReached)) {
         response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
@@ -61,9 +61,10 @@ fn typed(content_type: &'static str, body: Body) -> Response {
     response
 }
 
-/// The whole body, within its limit and its time.
+/// Reads a whole body of at most [`BODY_BYTES`] within `--body-timeout`.
 pub async fn read_body(app: &App, body: Intake) -> Result<Bytes, Fault> {
-    let broken = |how: &str| Fault::new(Code::InvalidArgument, format!("the body is broken: {how}"));
+    let broken =
+        |how: &str| Fault::new(Code::InvalidArgument, format!("cannot read the request body: {how}"));
     let collected = Limited::new(body, BODY_BYTES).collect();
     match tokio::time::timeout(app.config.body_timeout.as_duration(), collected).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
@@ -77,6 +78,8 @@ pub async fn read_body(app: &App, body: Intake) -> Result<Bytes, Fault> {
             Some(status) => broken(status.message()),
             None => broken(&error.to_string()),
         }),
-        Err(_) => Err(Fault::new(Code::InvalidArgument, "the body did not come in time")),
+        Err(_) => {
+            Err(Fault::new(Code::InvalidArgument, "timed out waiting for the request body (--body-timeout)"))
+        }
     }
 }

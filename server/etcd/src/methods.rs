@@ -1,6 +1,6 @@
-//! ① Every method of version 3, one row each: its path for gRPC, its path for JSON, what answers it, and what it needs.
+//! The table of v3 methods. Each row has the gRPC path, the JSON path, the handler and the required access.
 //!
-//! A row that does not say what it needs is for administrators.
+//! A row that names no access requires an administrator.
 
 use bytes::Bytes;
 use coracle_store::access::Verb::{Configure, Read};
@@ -15,7 +15,7 @@ use crate::gate::Access::{
 };
 use crate::{auth, cluster, kv, lease, line, maintenance, snapshot, watch};
 
-/// Messages in the dialect of their call. The first error is the last of them.
+/// A stream of messages in the encoding of their call. It ends at the first error.
 pub type Requests = BoxStream<'static, Answer<Bytes>>;
 pub type Answers = BoxStream<'static, Answer<Vec<u8>>>;
 
@@ -27,11 +27,11 @@ pub struct Method {
 }
 
 pub enum Run {
-    /// One request, one answer.
+    /// One request, one response.
     Once(fn(Call, Bytes) -> BoxFuture<'static, Answer<Vec<u8>>>),
-    /// One request, a stream of answers.
+    /// One request, a stream of responses.
     Answers(fn(Call, Bytes) -> BoxFuture<'static, Answer<Answers>>),
-    /// Streams both ways.
+    /// A stream of requests and a stream of responses.
     Both(fn(Call, Requests) -> Answer<Answers>),
 }
 
@@ -128,7 +128,7 @@ pub fn by_grpc(path: &str) -> Option<&'static Method> {
     METHODS.iter().find(|method| method.grpc == path)
 }
 
-/// By what stands behind the version. Older clients have leases under `kv/`.
+/// Finds a method by the path after the version prefix. Older clients use `kv/lease/…` for the lease methods.
 pub fn by_json(path: &str) -> Option<&'static Method> {
     let path = path.strip_prefix("kv/").filter(|rest| rest.starts_with("lease/")).unwrap_or(path);
     METHODS.iter().find(|method| method.json.strip_prefix("/v3/") == Some(path))
@@ -143,28 +143,31 @@ impl Method {
         self.json == "/v3/watch"
     }
 
-    /// Whether it gives something back or keeps it alive: no limit of a caller refuses that.
+    /// Whether the method releases something or keeps it alive. A caller's limits never reject such a method.
     pub fn frees(&self) -> bool {
         let verbs = ["/deleterange", "/compaction", "/revoke", "/keepalive", "/unlock", "/resign"];
         verbs.iter().any(|verb| self.json.ends_with(verb))
     }
 
-    /// At the gate, against the rate of its caller. A transaction counts itself, for it may only delete.
+    /// Whether the call counts against the caller's rate limit before it runs. A transaction is counted by its handler
+    /// instead, because it may contain only deletes.
     pub fn is_counted(&self) -> bool {
         !self.frees() && self.json != "/v3/kv/txn"
     }
 
-    /// Whether a final error of it ends a stream. The Go client logs in each time that it opens or resumes one.
+    /// Whether a non-retryable error from this method ends a stream. That includes `Authenticate`, because the Go client
+    /// logs in each time that it opens or resumes a stream.
     pub fn carries_streams(&self) -> bool {
         !matches!(self.run, Run::Once(_)) || self.json == "/v3/auth/authenticate"
     }
 
-    /// Whether a client may repeat it without asking the application. Renewals and logins count as such.
+    /// Whether a client may retry the method without involving the application. This includes renewals and logins.
     pub fn is_repeatable(&self) -> bool {
         self.access.reads() || matches!(self.access, Anybody | Unasked)
     }
 
-    /// What frees is taken even at overload, and so is what operators look at. Watches count against `--max-streams`.
+    /// Whether the method is admitted even under overload: releases, renewals, and the status calls that operators need.
+    /// Watches count against `--max-streams` instead.
     pub fn is_always_taken(&self) -> bool {
         self.frees()
             || self.is_watch()

@@ -1,4 +1,4 @@
-//! ① ⑦ One call of version 3, from its gate to its exit, whichever door it has come by.
+//! Runs one v3 call for gRPC or the JSON gateway: admission, authentication, the handler, and the final checks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use crate::intake::Load;
 use crate::methods::{Answers, Method, Requests, Run};
 use crate::{deadline, errors, watch};
 
-/// How long the request of who is refused is waited for: HTTP/1 cannot go on behind one that was not read.
+/// How long to wait for the body of a rejected request. An HTTP/1 connection cannot be reused after an unread body.
 pub const HEARING: Duration = Duration::from_secs(1);
 
-/// What the head of a request says.
+/// A call whose headers have been parsed and whose body has not been read.
 pub struct Arrival {
     guest: Guest,
     method: &'static Method,
@@ -32,9 +32,9 @@ pub struct Arrival {
     deadline: Option<Instant>,
 }
 
-/// The rest of it.
+/// The body of a call.
 pub trait Input {
-    /// Its only message.
+    /// Reads the only message of a call that does not stream requests.
     async fn one(self) -> Answer<Bytes>;
     fn all(self) -> Requests;
     fn load(&self) -> &Load;
@@ -110,7 +110,7 @@ impl Arrival {
             return Err(status);
         }
         let mut exit = Exit { guest: guest.clone(), note: method.access.is_audited().then(Note::default) };
-        // Whoever sends a head and no body shall not keep those out who are known.
+        // Anonymous clients that send headers and no body must not use up the slots that authenticated clients need.
         let is_anybody =
             matches!(method.access, Access::Unasked | Access::Anybody) && guest.pass.is_stranger();
         let needs_place = !(is_anybody && guest.app.is_closed());
@@ -158,8 +158,8 @@ async fn run(
     }
 }
 
-/// The only message of a call. A queued call waits for its place after that: an unread message would use up the
-/// connection's flow-control window, which the calls ahead of it need.
+/// Reads the only message of a call. A queued call waits for its slot afterwards, because an unread message would use
+/// up the connection's flow-control window, which the calls ahead of it need.
 async fn receive(call: &mut Call, input: impl Input, is_queued: bool) -> Answer<Bytes> {
     let request = input.one().await?;
     if is_queued {
@@ -168,7 +168,7 @@ async fn receive(call: &mut Call, input: impl Input, is_queued: bool) -> Answer<
     Ok(request)
 }
 
-/// etcd has other words for who has shown no token at all.
+/// etcd returns `user name is empty` instead of `invalid auth token` if the client sent no token.
 fn named(status: Status, is_nameless: bool) -> Status {
     if is_nameless && status.code() == tonic::Code::Unauthenticated { errors::nameless() } else { status }
 }

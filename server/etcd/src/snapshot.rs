@@ -1,4 +1,6 @@
-//! ① ⑦ `Maintenance.Snapshot`: the keys and leases as a file that etcd restores (`docs/migration/import-from-etcd.md`).
+//! `Maintenance.Snapshot`, which streams the keys and leases as a file that etcd can restore.
+//!
+//! See `docs/migration/import-from-etcd.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +21,7 @@ pub async fn snapshot(call: Call, _: Nothing) -> Answer<impl Stream<Item = Answe
     let (dump, place) = dump::take(&call.app, &call.caller()).await.said()?;
     let (header, patience) = (call.header(dump.revision), call.app.config.idle_timeout.as_duration());
     let (sender, receiver) = mpsc::channel(1);
-    // A task of its own, so that a reader who stalls loses its place and keeps no old values alive.
+    // A separate task, so that a stalled reader loses its slot and does not keep old values in memory.
     tokio::spawn(async move {
         let mut file = aside(move || Snapshot::new(contents(dump), entry)).await;
         tokio::select! {
@@ -33,7 +35,7 @@ pub async fn snapshot(call: Call, _: Nothing) -> Answer<impl Stream<Item = Answe
         async move {
             let broken = || {
                 Status::unavailable(
-                    "coracle: the snapshot is broken off: its reader has stalled, or the node stops",
+                    "coracle: the snapshot was aborted because the client stopped reading or the node is shutting down",
                 )
             };
             let piece = receiver.recv().await.ok_or_else(broken)?;
@@ -42,7 +44,7 @@ pub async fn snapshot(call: Call, _: Nothing) -> Answer<impl Stream<Item = Answe
     }))
 }
 
-/// The pieces, and then `None` to say that these were all.
+/// Sends the chunks of `file`, followed by `None` to mark a complete snapshot.
 async fn send(file: &mut Snapshot, to: &mpsc::Sender<Option<SnapshotResponse>>, patience: Duration) {
     loop {
         let piece = file.next().map(|blob| SnapshotResponse {

@@ -1,4 +1,6 @@
-//! ① ⑦ The door for version 2: keys in a tree, by forms and JSON. What differs from etcd stands in `docs/migration/etcd-v2.md`.
+//! etcd's v2 API: a tree of keys, with form-encoded requests and JSON responses.
+//!
+//! `docs/migration/etcd-v2.md` lists the differences from etcd.
 
 mod ask;
 mod cluster;
@@ -24,7 +26,7 @@ use crate::serve::HEARING;
 const KEYS: &str = "/v2/keys";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Where a request leads.
+/// The group of v2 endpoints that a request is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
     Keys,
@@ -42,7 +44,7 @@ impl Route {
         [Self::Keys, Self::Machines, Self::Members, Self::Stats, Self::Auth].into_iter().find(leads)
     }
 
-    /// What its paths begin with.
+    /// The path prefix of the route.
     pub fn name(self) -> &'static str {
         match self {
             Self::Keys => KEYS,
@@ -53,7 +55,7 @@ impl Route {
         }
     }
 
-    /// As `Allow` lists them.
+    /// The allowed HTTP methods, formatted for the `Allow` header.
     fn methods(self) -> &'static str {
         match self {
             Self::Keys => "HEAD,GET,PUT,POST,DELETE",
@@ -64,7 +66,7 @@ impl Route {
         }
     }
 
-    /// What it needs, by the rest of its path. Clients look for the members before they say who they are.
+    /// The access required for the path `rest` under this route. Clients list the members before they authenticate.
     fn access(self, rest: &str, only_reads: bool) -> Access {
         match (self, rest, only_reads) {
             (Self::Keys, _, false) => Access::Writes,
@@ -102,7 +104,7 @@ impl Route {
         let (rest, only_reads) =
             (head.uri.path()[self.name().len()..].trim_matches('/'), head.method.is_safe());
         let (access, frees) = (self.access(rest, only_reads), || head.method == http::Method::DELETE);
-        // It is given back with the head of the answer: who waits has a place of another kind.
+        // The slot is released when the response headers are ready. A waiting request counts against its own limit.
         let place = if let Some(place) = guest.app.admit(|| frees() || self != Self::Keys) {
             place
         } else {
@@ -129,7 +131,7 @@ impl Route {
         answer
     }
 
-    /// All but keys: what this node knows without asking another.
+    /// Serves every route except keys, from this node's local state.
     fn look(self, guest: &Guest, rest: &str, only_reads: bool) -> Response {
         let app = &guest.app;
         let has_none = |kind| admin::look(app, |view, _| admin::names(view, kind, None, 1).is_empty());
@@ -137,7 +139,7 @@ impl Route {
         match (self, rest) {
             (Self::Members, _) if !only_reads => message(
                 StatusCode::NOT_IMPLEMENTED,
-                "members are changed by `coracle cluster` or by the v3 API, and not by v2",
+                "the v2 API cannot change members; use `coracle cluster` or the v3 API",
             ),
             (Self::Machines, "") => whole(StatusCode::OK, TEXT, cluster::machines(guest)),
             (Self::Members, "") => ok(cluster::members(guest)),
@@ -152,7 +154,7 @@ impl Route {
             (Self::Auth, "roles") if only_reads && has_none(Kind::Role) => ok(json!({rest: null})),
             (Self::Auth, _) => message(
                 StatusCode::NOT_IMPLEMENTED,
-                "auth: users and roles are read and changed by /v1/auth or by the v3 API, and not by v2",
+                "auth: the v2 API cannot read or change users and roles; use /v1/auth or the v3 API",
             ),
             _ => message(StatusCode::NOT_FOUND, "Not found"),
         }

@@ -1,4 +1,4 @@
-//! ① ⑦ The service Watch: requests begin and end watches, and what those tell goes out on the one stream.
+//! etcd's Watch service. Requests create and cancel watches, and the events of all of them share one response stream.
 
 mod access;
 
@@ -22,9 +22,9 @@ use crate::{errors, kv};
 
 pub use access::turn_away;
 
-/// The id in an answer that is for all watches, or for one that was not begun.
+/// The watch ID in a response that applies to all watches, or to a watch that was not created.
 const NO_WATCH: i64 = -1;
-/// Bytes of changes that are told together to a client that takes them in fragments.
+/// Bytes of changes that are batched for a client that accepts fragmented responses.
 const FRAGMENTED_BYTES: usize = 16 * 1024 * 1024;
 
 pub fn watch(
@@ -46,14 +46,14 @@ pub fn watch(
     Ok(stream::try_unfold((open, requests.fuse()), |(mut open, mut requests)| async move {
         loop {
             if let Some(response) = open.unsent.pop_front() {
-                // The state shows a change before anybody is woken by it.
+                // A policy change is visible in the state before its watchers are woken, so each response is checked too.
                 if response.events.is_empty() || open.goes_on(response.watch_id)? {
                     return Ok(Some((response, (open, requests))));
                 }
                 continue;
             }
             let due = poll_fn(|context| open.vigil.as_mut().map_or(Poll::Pending, |it| it.poll_due(context)));
-            // A client that has no more to say still listens.
+            // A client that has closed its request stream still receives responses.
             tokio::select! {
                 biased;
                 () = due => open.review().await?,
@@ -64,25 +64,26 @@ pub fn watch(
     }))
 }
 
+/// The state of one `Watch` stream.
 struct Open {
     call: Call,
-    /// Over the passes of the watches. A stranger has only that of its stream.
+    /// Signals when the permissions of the watches must be checked again. An anonymous caller needs only the stream's check.
     vigil: Option<Vigil>,
     watches: Watches,
     forms: BTreeMap<i64, Form>,
-    /// The first that may be free for a watch that names none.
+    /// The lowest ID that may be free for a watch whose request names none.
     next_id: i64,
-    /// It has not been asked for a watch yet.
+    /// No watch has been requested on this stream yet.
     is_new: bool,
     unsent: VecDeque<WatchResponse>,
 }
 
-/// How a watch wants its events.
+/// The options and auth context of one watch.
 struct Form {
-    /// Those behind this revision say what their key was. At the compacted one etcd cannot, and Kubernetes counts on that.
+    /// Events after this revision include `prev_kv`. etcd omits it at the compacted revision, and Kubernetes relies on that.
     previous_after: Option<Revision>,
     in_fragments: bool,
-    /// Its own, so that it ends alone.
+    /// A separate context, so that a revoked permission ends only this watch.
     pass: Pass,
 }
 
@@ -100,7 +101,7 @@ impl Open {
             let response = Box::pin(self.create(&create)).await?;
             self.unsent.push_back(response);
         } else if let Some(id) = request.cancel.map(|cancel| cancel.watch_id) {
-            // Also one that compaction has ended: it is the client's until it says so.
+            // This includes a watch that compaction has ended, whose ID stays in use until the client cancels it.
             self.watches.remove(id);
             let was_there = self.forms.remove(&id).is_some();
             self.unsent.extend(was_there.then(|| self.end(id)));
@@ -142,7 +143,7 @@ impl Open {
             together: if create.fragment { FRAGMENTED_BYTES } else { all.together },
             ..all
         };
-        // A limit of the node ends the stream: clients retry that, but not the refusal of one watch.
+        // Reaching a limit of the node ends the whole stream. Clients retry that, but not the rejection of one watch.
         let revision = self.watches.add(&self.call.caller(), id, wanted).await.said()?;
         let previous_after = create.prev_kv.then(|| floor(&self.call.app));
         self.forms.insert(id, Form { previous_after, in_fragments: create.fragment, pass });
@@ -155,7 +156,7 @@ impl Open {
                 self.unsent.push_back(self.answer(id.unwrap_or(NO_WATCH), revision));
             }
             Told::Compacted { id, oldest } => {
-                // No revision in its header: a client that went on from there would miss what lies between.
+                // The header has no revision, because a client that resumed from it would miss the events in between.
                 let ended = WatchResponse { canceled: true, ..self.answer(id, Revision(0)) };
                 self.unsent.push_back(WatchResponse { compact_revision: oldest.0.cast_signed(), ..ended });
             }
@@ -169,7 +170,7 @@ impl Open {
                         form.previous_after.is_some_and(|floor| *revision > floor),
                     );
                     if form.in_fragments {
-                        // With its tag and length, and room for the rest of the answer.
+                        // Allow 8 bytes for the event's tag and length, and 64 for the rest of the response.
                         let more = event.encoded_len() + 8;
                         if bytes > 0 && bytes + more + 64 > MESSAGE_BYTES {
                             let events = std::mem::take(&mut response.events);

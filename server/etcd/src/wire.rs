@@ -1,6 +1,6 @@
-//! ① ⑦ etcd's messages, each written once for protobuf and for JSON. Numbers and names are those of its `.proto` files.
+//! etcd's messages, each defined once for protobuf and JSON, with the field numbers and names of its `.proto` files.
 //!
-//! The members of a `oneof` are optional fields, which is the same on the wire; an enum is its number.
+//! The members of a `oneof` are optional fields, which have the same encoding. An enum is an `i32`.
 
 pub mod auth;
 pub mod cluster;
@@ -13,13 +13,13 @@ pub mod watch;
 
 pub use json::{Json, Object, members};
 
-/// See the module.
+/// A message that can be encoded and decoded as protobuf and as JSON.
 pub trait Message: prost::Message + Default + Json + count::Counted + 'static {}
 
 impl<M: prost::Message + Default + Json + count::Counted + 'static> Message for M {}
 
-/// A field is its number, its name, its name in JSON if that is another, its type, how prost takes it, and for an enum the
-/// names of its values.
+/// Defines messages. Each field has its number, its name, its JSON name if that differs, its type, its prost attribute,
+/// and for an enum the names of its values.
 macro_rules! messages {
     ($($(#[$doc:meta])* $Message:ident {
         $($tag:tt $field:ident $($json:literal)?: $type:ty = [$($kind:tt)*] $(($($value:ident)*))?;)*
@@ -69,9 +69,9 @@ messages! {
         3 revision: i64 = [int64];
         4 raft_term: u64 = [uint64];
     }
-    /// Any request of which nothing is read.
+    /// Any message whose fields are all ignored.
     Nothing {}
-    /// Any answer that has nothing but its header.
+    /// Any response that contains only a header.
     Bare {
         1 header: Option<Header> = [message, optional];
     }

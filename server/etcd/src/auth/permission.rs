@@ -1,4 +1,4 @@
-//! A permission of etcd as a rule for keys, and back.
+//! Converts between etcd permissions and Coracle's rules for keys.
 
 use bytes::Bytes;
 use coracle_store::access::{Names, Rule, Verb};
@@ -9,10 +9,10 @@ use crate::wire::auth::Permission;
 const READ: i32 = 0;
 const WRITE: i32 = 1;
 const READWRITE: i32 = 2;
-/// The first key, and as an end that of all keys.
+/// As a start key, the first of all keys. As a range end, the end of the keyspace.
 const ZERO: &[u8] = &[0];
 
-/// `None` if it has no keys, or is of no known kind.
+/// Converts a permission to a rule. Returns `None` if its key range is empty or its type is unknown.
 pub fn rule(Permission { kind, key, range_end }: &Permission) -> Option<Rule> {
     let verbs: &[Verb] = match *kind {
         READ => &[Verb::Read],
@@ -33,7 +33,7 @@ pub fn rule(Permission { kind, key, range_end }: &Permission) -> Option<Rule> {
     Some(Rule { verbs: verbs.iter().copied().collect(), names })
 }
 
-/// What a rule allows of keys, if anything.
+/// Converts a rule to a permission. Returns `None` if the rule allows neither reading nor writing keys.
 pub fn of(Rule { verbs, names }: &Rule) -> Option<Permission> {
     let has = |verb| verbs.has(verb) || verbs.has(Verb::Admin);
     let kind = match (has(Verb::Read), has(Verb::Write)) {
@@ -54,7 +54,7 @@ pub fn of(Rule { verbs, names }: &Rule) -> Option<Permission> {
     Some(Permission { kind, key, range_end: Bytes::copy_from_slice(range_end) })
 }
 
-/// As etcd shows that a role allows everything.
+/// The permission that etcd reports for a role that allows everything.
 pub fn of_root() -> Permission {
     Permission { kind: READWRITE, key: Bytes::new(), range_end: Bytes::from_static(ZERO) }
 }
@@ -65,7 +65,7 @@ mod tests {
 
     use super::*;
 
-    /// Of all short keys and ends. Also as text: that is how `/v1` shows a role and takes it back.
+    /// Covers all short keys and range ends. The rule passes through its text form, which `/v1` returns and accepts.
     #[test]
     fn a_permission_is_shown_as_it_was_granted() {
         let bytes = [0, 1, b'a', b'b', b'*', 0xff];

@@ -1,4 +1,4 @@
-//! ① ⑦ Roles and their permissions. What a role has beside rules for keys stays as it is.
+//! The role methods of etcd's Auth service. They change only a role's rules for keys, and preserve everything else.
 
 use coracle_api::Code;
 use coracle_app::access::admin::{self, Kept};
@@ -16,7 +16,8 @@ use crate::wire::auth::{
 };
 use crate::wire::{Bare, Nothing};
 
-/// A new role. `root` allows everything, and may be made again: granting it has made it, which at etcd it has not.
+/// Creates a role. `root` allows everything, and creating it again succeeds: unlike in etcd, granting `root` to a user
+/// already creates it.
 pub(super) async fn make(call: &Call, name: Box<str>) -> Result<(), Fault> {
     let is_root = &*name == ROOT;
     if is_root && admin::find::<Role>(&call.app, ROOT).is_ok_and(|(role, _)| role.is_admin()) {
@@ -35,7 +36,7 @@ pub async fn add(call: Call, NameRequest { name }: NameRequest) -> Answer<Bare> 
     said_as(made, Code::AlreadyExists, "role name already exists").map(|()| bare(&call))
 }
 
-/// Everybody may ask for the roles that it has.
+/// `Auth.RoleGet`. A caller needs no permission to read its own roles.
 pub async fn get(call: Call, request: RoleRequest) -> Answer<Permissions> {
     etcd::settle(&call.app, &call.caller(), &Selection::All, false).await.said()?;
     let own = admin::look(&call.app, |_, policy| {
@@ -72,7 +73,7 @@ fn is_of_keys(rule: &Rule) -> bool {
     rule.names.first().family() == Family::KV
 }
 
-/// Refuse to leave these verbs on keys where a rule for all families would go on allowing more.
+/// Fails if a rule for all resource types covers the same range and would still allow more than the verbs in `left`.
 fn check_wider(role: &Role, key: &[u8], end: &[u8], left: Verbs) -> Result<(), Fault> {
     let allows_more = |it: &Rule| {
         [Verb::Read, Verb::Write]
@@ -85,12 +86,12 @@ fn check_wider(role: &Role, key: &[u8], end: &[u8], left: Verbs) -> Result<(), F
         .find(|it| !role.is_admin() && !is_of_keys(it) && is_for(it, key, end) && allows_more(it));
     wider.map_or(Ok(()), |wider| {
         let detail =
-            format!("its rule is not for keys alone: use `coracle role set` rule={:?}", rules::text(wider));
+            format!("the role has this permission through a rule that covers more than keys; change it with `coracle role set` rule={:?}", rules::text(wider));
         Err(Fault::new(Code::InvalidArgument, detail))
     })
 }
 
-/// It takes the place of one for the same keys.
+/// `Auth.RoleGrantPermission`. The permission replaces an existing one for the same key range.
 pub async fn grant(call: Call, request: GrantPermissionRequest) -> Answer<Bare> {
     let GrantPermissionRequest { name, perm } = request;
     let perm = perm.ok_or_else(|| errors::invalid("permission not given"))?;

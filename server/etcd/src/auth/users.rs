@@ -1,4 +1,4 @@
-//! ① ⑦ Users, their passwords, and which roles they have.
+//! The user methods of etcd's Auth service, which manage users, their passwords and their roles.
 
 use coracle_api::Code;
 use coracle_api::auth::Secret;
@@ -17,11 +17,11 @@ use crate::wire::auth::{
 };
 use crate::wire::{Bare, Nothing};
 
-/// What is kept of a password. An empty one is none.
+/// Hashes a password for storage. An empty password means that the user has none.
 async fn hashed(call: &Call, user: &str, password: String, hashed: &str) -> Answer<Option<Password>> {
     if !hashed.is_empty() {
         return Err(Status::invalid_argument(
-            "coracle: hashedPassword is not taken, for passwords are hashed by argon2id and not by bcrypt: send password",
+            "coracle: hashedPassword is not supported, because passwords are hashed with argon2id instead of bcrypt; send password instead",
         ));
     }
     if password.is_empty() {
@@ -44,7 +44,7 @@ pub async fn add(call: Call, request: UserAddRequest) -> Answer<Bare> {
     said_as(added, Code::AlreadyExists, "user name already exists").map(|_| bare(&call))
 }
 
-/// Everybody may ask for its own roles.
+/// `Auth.UserGet`. A user needs no permission to read its own list of roles.
 pub async fn get(call: Call, request: NameRequest) -> Answer<Roles> {
     if call.pass.principal.user_name() != Some(&request.name) {
         call.demand(|| Privilege::ReadAccess.need()).await.said()?;
@@ -73,7 +73,7 @@ pub async fn grant(call: Call, GrantRoleRequest { user, role }: GrantRoleRequest
     call.note(|| format!("name={user:?} role={role:?}"));
     admin::find::<User>(&call.app, &sought(Kind::User, &user).said()?).said()?;
     let role = sought(Kind::Role, &role).said()?;
-    // At etcd this one can be granted without having been added.
+    // etcd allows granting `root` without adding the role first.
     if &*role == ROOT {
         match roles::make(&call, role.clone()).await {
             Err(fault) if fault.code != Code::AlreadyExists => return Err(errors::status(&fault)),

@@ -1,4 +1,5 @@
-//! ⑦ The way out for an answer: its pass is checked again, a stream is watched over, and the audit log is told.
+//! The checks after a method has run: permissions are checked again, streams end when access is revoked, and the
+//! audit entry is written.
 
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, ready};
@@ -13,18 +14,19 @@ use super::Guest;
 use crate::call::{Answer, Said};
 use crate::errors;
 
-/// What the audit log says of a call beside its method. It has no secret.
+/// The detail of a call's audit entry, in addition to its method. It must not contain secrets.
 pub type Note = Arc<OnceLock<String>>;
 
-/// See the module.
+/// Checks and audits the response of one call. If it is dropped first, it audits the outcome as unknown.
 pub struct Exit {
     pub guest: Guest,
-    /// Of a call that administers, and has no line yet.
+    /// Present while an audited call has no audit entry yet.
     pub note: Option<Note>,
 }
 
 impl Exit {
-    /// The answer that leaves. One that `reads` is for who may still have it; that goes for its errors, too.
+    /// Returns the response to send. If the call `reads`, its result or error is returned only to a caller that still has
+    /// the permissions that it used.
     pub fn leave<T>(&mut self, answer: Answer<T>, reads: bool) -> Answer<T> {
         let is_refusal = |fault: &Fault| refusal_of(fault.code).is_some();
         let is_refused = answer.as_ref().err().and_then(errors::cause).is_some_and(is_refusal);
@@ -53,14 +55,14 @@ impl Drop for Exit {
     }
 }
 
-/// The items for as long as the pass is good. Its lapse is the last of them.
+/// Yields `items` while the caller keeps its permissions. If it loses them, the last item is that error.
 pub fn watched<S: Stream + Unpin>(guest: Guest, items: S) -> impl Stream<Item = Result<S::Item, Fault>> {
     let (mut vigil, mut items) = (Vigil::new(&guest.app, guest.pass.clone()), Some(items));
     stream::poll_fn(move |context| {
         let Some(rest) = &mut items else { return Poll::Ready(None) };
         let fault = match vigil.poll_lapsed(context) {
             Poll::Ready(fault) => fault,
-            // The state shows a change before anybody is woken by it.
+            // A policy change is visible in the state before its watchers are woken, so each item is checked too.
             Poll::Pending => match (ready!(rest.poll_next_unpin(context)), guest.pass.check(&guest.app)) {
                 (Some(_), Err(fault)) => fault,
                 (item, _) => return Poll::Ready(item.map(Ok)),
@@ -72,7 +74,8 @@ pub fn watched<S: Stream + Unpin>(guest: Guest, items: S) -> impl Stream<Item = 
     })
 }
 
-/// How a stream ends whose pass has lapsed. Only after `Unavailable` does etcd's client log in again and resume.
+/// The status that ends a stream whose caller has lost access. etcd's client logs in again and resumes only after
+/// `Unavailable`.
 pub fn lapse(fault: &Fault) -> Status {
     let status = errors::status(fault);
     if fault.code == Code::Unauthenticated { Status::unavailable(status.message()) } else { status }

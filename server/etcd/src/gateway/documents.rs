@@ -1,4 +1,4 @@
-//! ① JSON objects out of a body that comes in pieces, each as soon as it is whole. Each byte is looked at once.
+//! Splits a streamed body into JSON objects, yielding each as soon as it is complete. Each byte is scanned once.
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, stream};
@@ -17,7 +17,11 @@ pub fn split(pieces: impl Stream<Item = Answer<Bytes>> + Unpin) -> impl Stream<I
             match pieces.next().await {
                 Some(piece) => splitter.bytes.extend_from_slice(&piece?),
                 None if splitter.depth == 0 => return Ok(None),
-                None => return Err(Status::invalid_argument("the body ends within a JSON object")),
+                None => {
+                    return Err(Status::invalid_argument(
+                        "the request body ends in the middle of a JSON object",
+                    ));
+                }
             }
         }
     })
@@ -26,7 +30,7 @@ pub fn split(pieces: impl Stream<Item = Answer<Bytes>> + Unpin) -> impl Stream<I
 #[derive(Default)]
 struct Splitter {
     bytes: BytesMut,
-    /// So many of them were looked at.
+    /// The length of the prefix of `bytes` that has been scanned.
     seen: usize,
     depth: usize,
     in_text: bool,
@@ -50,7 +54,11 @@ impl Splitter {
                     return Ok(Some(self.bytes.split_to(std::mem::take(&mut self.seen)).freeze()));
                 }
                 _ if self.depth > 0 || byte.is_ascii_whitespace() => {}
-                _ => return Err(Status::invalid_argument("the body is not a row of JSON objects")),
+                _ => {
+                    return Err(Status::invalid_argument(
+                        "the request body is not a sequence of JSON objects",
+                    ));
+                }
             }
         }
         Ok(None)
@@ -79,7 +87,7 @@ mod tests {
         }
     }
 
-    /// All short bodies of the bytes that matter: what is JSON is split as `serde_json` does, and nothing is lost in silence.
+    /// Covers all short bodies of significant bytes. Valid JSON is split as by `serde_json`, and no byte is silently lost.
     #[test]
     fn every_body_is_split_whole_or_refused() {
         const BYTES: &[u8] = b"{}\"\\: a";

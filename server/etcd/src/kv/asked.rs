@@ -1,4 +1,4 @@
-//! ① Requests of KV as the store takes them, and what etcd refuses of them before it looks at a key.
+//! Converts KV requests to the store's types, with the validation that etcd performs before it reads any key.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub fn key(name: &[u8]) -> Answer<Key> {
     if name.is_empty() { Err(invalid("key is not provided")) } else { Ok(Key::new(Family::KV, name)) }
 }
 
-/// No end is one key, and a zero byte is the end of all.
+/// Parses a key range. An empty `end` selects one key, and a single zero byte extends the range to the last key.
 pub fn keys(name: &[u8], end: &[u8]) -> Answer<Keys> {
     Ok(match end {
         [] => Keys::One(key(name)?),
@@ -32,7 +32,7 @@ pub fn lease(id: i64) -> Option<SessionId> {
     (id != 0).then(|| SessionId(id.cast_unsigned()))
 }
 
-/// What a value of an enum stands for.
+/// Maps the number of a protobuf enum to the item at that index.
 fn one_of<T: Copy, const N: usize>(number: i32, all: [T; N]) -> Option<T> {
     all.get(usize::try_from(number).ok()?).copied()
 }
@@ -86,7 +86,7 @@ pub fn transaction(request: &TxnRequest) -> Answer<Transaction> {
     Ok(transaction)
 }
 
-/// Each list may have `most` items; those within it as many as the longest has left.
+/// Each list may have `most` items. Lists of nested transactions may have `most` minus the length of the longest list.
 fn nested(request: &TxnRequest, most: usize) -> Answer<Transaction> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = most.checked_sub(longest).ok_or_else(|| invalid("too many operations in txn request"))?;
@@ -98,7 +98,7 @@ fn nested(request: &TxnRequest, most: usize) -> Answer<Transaction> {
             nested(txn, left).map(Step::Nested)
         }
         RequestOp { range: None, put: None, delete: None, txn: None } => Err(invalid("key not found")),
-        _ => Err(invalid("one operation has two requests")),
+        _ => Err(invalid("a txn operation contains more than one request")),
     };
     Ok(Transaction {
         compares: request.compare.iter().map(compare).collect::<Answer<_>>()?,
@@ -125,7 +125,7 @@ fn compare(compare: &Compare) -> Answer<etcd::Compare> {
     Ok(etcd::Compare { keys, is, than })
 }
 
-/// What a list of steps may write.
+/// The keys that a list of steps may put or delete.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a Key>,
@@ -133,10 +133,10 @@ struct Writes<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// Refuse a key that is put twice, or put and deleted, by steps that can both be taken.
+    /// Rejects a key that is put twice, or put and deleted, by steps that can both be executed.
     ///
-    /// As etcd does, which programs count on: it lets a delete to the end of all keys pass, and does not hold the deletes
-    /// of a nested transaction against the puts of nested ones before it.
+    /// This copies two gaps in etcd's check, which applications rely on: a delete to the end of the keyspace is ignored,
+    /// and the deletes of a nested transaction are not checked against the puts of earlier nested transactions.
     fn of(steps: &'a [Step]) -> Answer<Self> {
         let mut all = Self::default();
         all.deletes.extend(

@@ -1,4 +1,4 @@
-//! ① What a request for a key asks. Its options are judged in etcd's order, whether or not its method has a use for them.
+//! Parses a `/v2/keys` request. Options are validated in etcd's order, even those that the HTTP method does not use.
 
 use coracle_app::v2::{Read, Wait};
 use coracle_recipes::v2::{Compare, DEPTH, Operation, PATH_BYTES, Path, Removal, Verb, Write};
@@ -12,11 +12,11 @@ use super::form::{Form, unescaped};
 pub enum Asked {
     Read(Read),
     Wait(Wait),
-    /// True: a write is answered without its nodes.
+    /// The flag is `noValueOnSuccess`: the response omits the nodes.
     Change(Operation, bool),
 }
 
-/// `key` is what follows `/v2/keys`.
+/// Parses a request. `key` is the path after `/v2/keys`.
 pub fn asked(method: &Method, key: &str, form: &Form) -> Result<Asked, Error> {
     let path = path(key)?;
     let modified = form.number("prevIndex", Code::NoIndex)?.filter(|index| *index > 0);
@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// Whatever is asked is understood or refused, and a value that was escaped is read as it was.
+    /// Any input is parsed or rejected without a panic, and an escaped value is decoded to its original bytes.
     #[test]
     fn any_bytes_are_read_or_refused() {
         let words = "value ttl wait prevValue dir refresh true 1 = = & & % %2 %2F %00 %ff + ; / . .. _ é";

@@ -1,4 +1,4 @@
-//! ⑦ Members and statistics, as version 2 tells them.
+//! The v2 responses for members and statistics.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use crate::gate::Guest;
 
-/// Of a member or the cluster.
+/// Formats a member or cluster ID in hexadecimal.
 pub fn id(id: u64) -> String {
     format!("{id:x}")
 }
@@ -59,7 +59,7 @@ pub fn own(app: &App, with_counts: bool) -> Value {
     })
 }
 
-/// `None` unless this node leads.
+/// The body of `/v2/stats/leader`. Returns `None` unless this node is the leader.
 pub fn followers(app: &App) -> Option<Value> {
     app.leader().filter(|leader| *leader == app.id())?;
     let figures = health::figures(app);
@@ -72,7 +72,7 @@ pub fn followers(app: &App) -> Option<Value> {
     Some(json!({"leader": id(app.id()), "followers": appends(&figures).map(follower).collect::<Map<_, _>>()}))
 }
 
-/// What has gone to and from each member on the connections for entries.
+/// The traffic on the log replication connection to each member.
 fn appends(figures: &Figures) -> impl Iterator<Item = (u64, &Traffic)> {
     let is_member = |peer: u64| figures.members.iter().any(|member| member.id == peer);
     let all =

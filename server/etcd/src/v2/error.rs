@@ -1,4 +1,4 @@
-//! ⑦ The errors of v2: etcd's numbers, texts and statuses.
+//! The errors of the v2 API, with etcd's error codes, messages and HTTP statuses.
 
 use coracle_api::Code::{
     InvalidArgument, LimitReached, PermissionDenied, RateLimited, TooLarge, Unauthenticated,
@@ -37,9 +37,9 @@ pub enum Code {
 pub struct Error {
     code: Code,
     cause: String,
-    /// 0 where the tree was not looked at.
+    /// The v2 index, or 0 if the request failed before it read the tree.
     index: u64,
-    /// What is behind it, if it is none of etcd's reasons.
+    /// The underlying error, if the cause is not one of etcd's own.
     pub fault: Option<Fault>,
 }
 
@@ -112,7 +112,7 @@ impl From<Refusal> for Error {
     }
 }
 
-/// Clients go on to another member after a 500, and after nothing else.
+/// Errors of the node become status 500, the only status after which clients try another member.
 impl From<Fault> for Error {
     fn from(fault: Fault) -> Self {
         let (code, cause) = match fault.code {

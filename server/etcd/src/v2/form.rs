@@ -1,5 +1,6 @@
-//! ① The options of a request: those of its form, then those of its query. The first of a name counts, and unknown ones
-//! mean nothing, as in etcd.
+//! Parses the options of a v2 request from its form body and then from its query string.
+//!
+//! As in etcd, the first occurrence of a name wins, and unknown names are ignored.
 
 use std::borrow::Cow;
 
@@ -10,7 +11,7 @@ use super::error::{Code, Error};
 #[derive(Debug, Default)]
 pub struct Form(Vec<(Vec<u8>, Vec<u8>)>);
 
-/// The names that mean something. No other is kept, so a request of many costs no memory.
+/// The known options. Others are not stored, so a request with many of them uses no extra memory.
 const NAMES: [&str; 14] = [
     "dir",
     "noValueOnSuccess",
@@ -29,7 +30,7 @@ const NAMES: [&str; 14] = [
 ];
 
 impl Form {
-    /// Add the pairs of a form or a query.
+    /// Adds the name-value pairs of a form body or a query string.
     pub fn read(&mut self, text: &[u8]) -> Result<(), Error> {
         for pair in text.split(|byte| *byte == b'&') {
             let mut parts = pair.splitn(2, |byte| *byte == b'=');
@@ -47,7 +48,7 @@ impl Form {
         self.0.iter().find(|(other, _)| other == name.as_bytes()).map(|(_, value)| value.as_slice())
     }
 
-    /// In one of the spellings of Go.
+    /// Parses a boolean in any spelling that Go accepts.
     pub fn truth(&self, name: &str) -> Result<Option<bool>, Error> {
         match self.bytes(name) {
             None => Ok(None),
@@ -61,7 +62,7 @@ impl Form {
         self.truth(name).map(Option::unwrap_or_default)
     }
 
-    /// Digits alone; anything else is refused with the code.
+    /// Parses a number that consists only of digits. Anything else is rejected with `code`.
     pub fn number(&self, name: &str, code: Code) -> Result<Option<u64>, Error> {
         let Some(text) = self.bytes(name) else { return Ok(None) };
         let digits = str::from_utf8(text).ok().filter(|text| !text.starts_with('+'));
@@ -74,13 +75,14 @@ fn invalid(code: Code, name: &str) -> Error {
     Error::new(code, format!("invalid value for {quote}{name}{quote}"))
 }
 
-/// In a form a plus is a space.
+/// Decodes a form field, in which `+` stands for a space.
 fn spaced(text: &[u8]) -> Result<Vec<u8>, Error> {
     let text: Vec<u8> = text.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
     unescaped(&text).map(Cow::into_owned)
 }
 
-/// Every `%` must begin an escape: a value that was not escaped is not stored as something else.
+/// Decodes percent-encoding. A `%` that does not start an escape is an error, so that an unescaped value is not stored
+/// in altered form.
 pub fn unescaped(text: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
     for (at, _) in text.iter().enumerate().filter(|(_, byte)| **byte == b'%') {
         let escape = &text[at..text.len().min(at + 3)];

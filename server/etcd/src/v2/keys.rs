@@ -1,4 +1,4 @@
-//! ① ⑦ `/v2/keys`: read what is asked, one call, say the answer.
+//! The handler of `/v2/keys`: parses the request, makes one application call, and builds the response.
 
 use std::cell::LazyCell;
 
@@ -86,7 +86,8 @@ fn options(head: &Parts, body: &[u8]) -> Result<Form, Error> {
     Ok(form)
 }
 
-/// They end with the pass, as when the node stops: whoever asks again is told why.
+/// Streams events, one per line. If the caller loses access, the stream ends without an error, as it does when the node
+/// stops. The client's next request gets the reason.
 fn lines(guest: &Guest, waiter: Waiter, veil: Veil) -> impl Stream<Item = Bytes> + use<> {
     let events = stream::unfold(waiter, |mut waiter| async { Some((waiter.next().await?, waiter)) });
     let line = move |event| say::line(&Said::event(&veil.event(event), false)).into();

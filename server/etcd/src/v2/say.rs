@@ -1,4 +1,4 @@
-//! ⑦ Events and nodes as etcd writes them: its members in its order, what is empty left out.
+//! Serializes v2 events and nodes as etcd does, with the same fields in the same order and with empty fields omitted.
 
 use std::borrow::Cow;
 
@@ -47,12 +47,12 @@ struct Shown<'a> {
 }
 
 impl<'a> Said<'a> {
-    /// What was read; `now` is asked only for what runs out.
+    /// The response to a read. `now` is called only for nodes that expire.
     pub fn tree(tree: &'a Tree, now: &dyn Fn() -> Timestamp) -> Self {
         Self { action: "get", node: Some(Shown::tree(tree, now)), prev_node: None }
     }
 
-    /// What happened, with the ttls as they were then. Of a write that `is_terse`, only its action.
+    /// The response for an event, with TTLs as of the event's time. For a write that `is_terse`, only the action.
     pub fn event(event: &'a Event, is_terse: bool) -> Self {
         let action = event.action.word();
         if is_terse && event.node.is_some() {
@@ -90,13 +90,13 @@ impl<'a> Shown<'a> {
     }
 }
 
-/// JSON has no other way to say what is not UTF-8.
+/// Converts a value to text. Invalid UTF-8 is replaced, because JSON cannot represent it.
 pub fn text(value: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(value)
 }
 
 pub fn line(body: &impl Serialize) -> Vec<u8> {
-    let mut line = serde_json::to_vec(body).expect("texts and numbers can be written");
+    let mut line = serde_json::to_vec(body).expect("strings and numbers always serialize");
     line.push(b'\n');
     line
 }
@@ -108,7 +108,7 @@ pub fn json(status: StatusCode, body: &impl Serialize) -> Response {
 /// Like [`json`], for a body that can be as large as the data.
 pub fn large_json(app: &App, body: &impl Serialize) -> Response {
     let mut out = Packer::with_capacity(256);
-    serde_json::to_writer(&mut out, body).expect("texts and numbers can be written");
+    serde_json::to_writer(&mut out, body).expect("strings and numbers always serialize");
     out.buffer().push(b'\n');
     let json = out.finish();
     if json.is_plain() { whole(StatusCode::OK, JSON, json.bytes) } else { packed(app, JSON, json) }

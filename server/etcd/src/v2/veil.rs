@@ -1,4 +1,6 @@
-//! ⑦ Directories above what a caller may read. Refusals and events that would name them name its own instead.
+//! Hides parent directories that the caller may not read.
+//!
+//! An error or event that would name such a directory names a path that the caller may read instead.
 
 use coracle_app::access::Pass;
 use coracle_app::v2::No;
@@ -12,7 +14,7 @@ pub fn reading(path: &Path) -> Need {
     Verb::Read.on(rights::object(FAMILY, path.as_str()))
 }
 
-/// A pass, and the path that it has asked for. A stranger in an open cluster has none.
+/// The caller's auth context and the requested path. Empty for an anonymous caller while authentication is disabled.
 pub struct Veil(Option<(Pass, Path)>);
 
 impl Veil {
@@ -20,7 +22,7 @@ impl Veil {
         Self((!guest.pass.is_stranger()).then(|| (guest.pass.clone(), asked.clone())))
     }
 
-    /// The highest path on the way to the asked one that may be read, if this one may not.
+    /// If the caller may not read `path`, returns the highest readable ancestor of the requested path, or else that path.
     fn instead_of(&self, path: &Path) -> Option<Path> {
         let (pass, asked) = self.0.as_ref()?;
         let sight = pass.sight();
@@ -28,7 +30,7 @@ impl Veil {
         (!reads(path)).then(|| asked.above().find(reads).unwrap_or_else(|| asked.clone()))
     }
 
-    /// Only who `creates` a key has to be told that a value is in its way.
+    /// Redacts an error. Only a request that `creates` a key learns that a parent is a value instead of a directory.
     pub fn refusal(&self, no: No, creates: bool) -> No {
         let No::Refused(Refusal {
             reason: reason @ (Reason::NotFound(path) | Reason::NoDirectory(path)),
@@ -43,7 +45,7 @@ impl Veil {
         No::Refused(Refusal { reason, index: *index })
     }
 
-    /// Who waits for a key is told when a directory above it goes.
+    /// Redacts an event. A watcher of a key also receives the event that removes one of its parent directories.
     pub fn event(&self, event: Event) -> Event {
         match self.instead_of(&event.path) {
             Some(path) => Event { path, previous: None, ..event },

@@ -1,4 +1,4 @@
-//! ① ⑦ Who may watch what. Each watch has a pass of its own: a rule that is taken back ends those that needed it.
+//! Authorizes watches. Each watch has its own auth context, so revoking a rule ends only the watches that need it.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,8 @@ use crate::serve::HEARING;
 use crate::wire::Header;
 use crate::wire::watch::WatchResponse;
 
-/// The stream of who is not known. As at etcd its first watch is refused: by that, clients know to log in again.
+/// The response stream for an unauthenticated caller. As in etcd, its first watch is rejected, which tells clients to
+/// log in again.
 pub fn turn_away(app: &App, dialect: Dialect, mut requests: Requests, status: Status) -> Answers {
     let etcd::Speaker { cluster, member, term } = etcd::speaker(app);
     let refusal = dialect.write(&WatchResponse {
@@ -36,13 +37,14 @@ pub fn turn_away(app: &App, dialect: Dialect, mut requests: Requests, status: St
     answers.flatten_stream().boxed()
 }
 
-/// As Go prints an error of gRPC.
+/// Formats a status the way Go prints a gRPC error.
 fn as_reason(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
 impl Open {
-    /// The pass of a new watch. The first is counted with its stream, each other one as a request and a stream.
+    /// Authorizes a new watch and returns its auth context. The first watch is counted with its stream. Each further one
+    /// counts as a request and a stream against the caller's limits.
     pub(super) async fn admit(&mut self, keys: &Keys) -> Result<Pass, Fault> {
         let (app, pass) = (&self.call.app, self.call.pass.another());
         if !pass.skips_checks() {
@@ -56,7 +58,7 @@ impl Open {
         Ok(pass)
     }
 
-    /// Why one watch is refused or ended. An error if it is not only that one.
+    /// The `cancel_reason` for a watch that is rejected or ended. Returns an error if the whole stream must end.
     pub(super) fn reason(&self, fault: &Fault) -> Answer<String> {
         let status = errors::status(fault);
         if fault.code != Code::Unauthenticated && self.call.refused(fault) {
@@ -66,7 +68,7 @@ impl Open {
         }
     }
 
-    /// Whether a watch is still allowed. Otherwise it is ended, with all that it has not been sent.
+    /// Whether a watch is still authorized. If not, cancels it and discards its unsent responses.
     pub(super) fn goes_on(&mut self, id: i64) -> Answer<bool> {
         let form = self.forms.get(&id).filter(|form| !form.pass.is_stranger());
         let Some(Err(fault)) = form.map(|form| form.pass.check(&self.call.app)) else { return Ok(true) };
@@ -78,7 +80,7 @@ impl Open {
         Ok(false)
     }
 
-    /// Somebody may do less: end the watches that are allowed no more. Nothing is unsent before.
+    /// Cancels the watches that are no longer authorized after a policy change. `unsent` must be empty.
     pub(super) async fn review(&mut self) -> Answer<()> {
         self.call.pass.check(&self.call.app).map_err(|fault| errors::status(&fault))?;
         let mut ended = VecDeque::new();

@@ -1,4 +1,4 @@
-//! Messages of the service Auth. Those with a secret have no `Debug`.
+//! Messages of the Auth service. Those that contain a secret do not implement `Debug`.
 
 use bytes::Bytes;
 

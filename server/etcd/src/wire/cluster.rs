@@ -1,4 +1,4 @@
-//! Messages of the services Cluster and Maintenance.
+//! Messages of the Cluster and Maintenance services.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! ① The item count of a request, checked in one pass before the request is decoded.
+//! Limits the number of items in a request, in one pass before the request is decoded.
 //!
 //! An empty list item takes two or three bytes on the wire and several hundred in memory.
 

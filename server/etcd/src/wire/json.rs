@@ -1,22 +1,23 @@
-//! ① ⑦ Messages as JSON, the way of etcd's gateway: bytes in base64, 64 bits as text, enums by name, zeros left out.
+//! Encodes messages as JSON like etcd's gateway: bytes in base64, 64-bit integers as strings, enums by name, and zero
+//! values omitted.
 
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, STANDARD};
 use base64::{Engine, alphabet};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-/// As lenient as etcd's.
+/// A base64 decoder that is as lenient as etcd's.
 const READER: GeneralPurpose =
     GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
 
-/// What a field can be. `names` are those of the values of an enum, from 0 on.
+/// The JSON encoding of a field type. For an enum, `names` lists the names of its values, starting at 0.
 pub trait Json: Sized {
     fn write(&self, out: &mut Vec<u8>, names: &[&str]);
     fn read(value: &Value, names: &[&str]) -> Result<Self, String>;
     fn is_zero(&self) -> bool;
 }
 
-/// An object that is being written.
+/// Writes one JSON object.
 pub struct Object<'a> {
     out: &'a mut Vec<u8>,
     is_empty: bool,
@@ -48,14 +49,14 @@ impl<'a> Object<'a> {
     }
 }
 
-/// Of a text that needs no escapes.
+/// Writes a JSON string. `text` must need no escaping.
 fn quoted(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     out.extend_from_slice(text.as_bytes());
     out.push(b'"');
 }
 
-/// An object that is being read. Members that no field has are passed over, as etcd does.
+/// Reads the fields of a JSON object. Unknown fields are ignored, as in etcd.
 pub struct Members<'a>(&'a Map<String, Value>);
 
 pub fn members(value: &Value) -> Result<Members<'_>, String> {
@@ -63,7 +64,7 @@ pub fn members(value: &Value) -> Result<Members<'_>, String> {
 }
 
 impl Members<'_> {
-    /// `range_end` is also `rangeEnd`, and `TTL` also `ttl`.
+    /// Reads a field, ignoring case and underscores: `rangeEnd` matches `range_end`, and `ttl` matches `TTL`.
     pub fn get<T: Json + Default>(&self, name: &str, names: &[&str]) -> Result<T, String> {
         self.find(name).map_or_else(
             || Ok(T::default()),
@@ -81,7 +82,7 @@ impl Members<'_> {
     }
 }
 
-/// Not for texts and whole messages, which may have a password.
+/// A type error that quotes the value. Do not use it for strings or whole messages, which may contain a password.
 fn not(expected: &str, value: &Value) -> String {
     format!("not {expected}: {:.60}", value.to_string())
 }
@@ -96,7 +97,7 @@ macro_rules! numbers {
 
             fn read(value: &Value, _: &[&str]) -> Result<Self, String> {
                 let digits = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-                // Python and JavaScript make 30.0 of a whole number that was divided.
+                // Division in Python and JavaScript can turn an integer into a number such as 30.0.
                 digits.strip_suffix(".0").unwrap_or(&digits).parse().map_err(|_| not("a whole number", value))
             }
 
@@ -113,7 +114,7 @@ numbers! {
     u32, false;
 }
 
-/// An enum.
+/// Only enums are `i32`.
 impl Json for i32 {
     fn write(&self, out: &mut Vec<u8>, names: &[&str]) {
         match usize::try_from(*self).ok().and_then(|number| names.get(number)) {
@@ -154,7 +155,7 @@ impl Json for String {
     }
 
     fn read(value: &Value, _: &[&str]) -> Result<Self, String> {
-        value.as_str().map(str::to_owned).ok_or_else(|| "not a text".to_owned())
+        value.as_str().map(str::to_owned).ok_or_else(|| "not a string".to_owned())
     }
 
     fn is_zero(&self) -> bool {
@@ -171,7 +172,7 @@ impl Json for Bytes {
         out.push(b'"');
     }
 
-    /// Of either alphabet, with padding or without, and in the lines that `base64` makes of a long value.
+    /// Accepts the standard and URL-safe alphabets, optional padding, and the line breaks that `base64` inserts.
     fn read(value: &Value, _: &[&str]) -> Result<Self, String> {
         let text = value.as_str().ok_or_else(|| not("base64", value))?.replace(['\r', '\n'], "");
         let bare = if text.len() % 4 == 0 { text.trim_end_matches('=') } else { &text };

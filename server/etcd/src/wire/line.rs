@@ -1,4 +1,4 @@
-//! Messages of the services Lock and Election.
+//! Messages of the Lock and Election services.
 
 use bytes::Bytes;
 
