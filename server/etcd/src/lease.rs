@@ -19,7 +19,8 @@ use crate::wire::lease::{
 use crate::wire::{Bare, Nothing};
 use crate::{errors, kv};
 
-/// Minimum TTL in seconds. As in etcd, a shorter TTL is raised to this, because the lease would not survive an election.
+/// Minimum TTL in seconds. As in etcd, a shorter TTL is raised to this, because the lease would not survive an
+/// election.
 const SHORTEST: i64 = 2;
 /// Maximum concurrent renewals per stream. A client renews all of its leases on one stream.
 const AT_ONCE: usize = 1_024;

@@ -155,8 +155,8 @@ impl Method {
         !self.frees() && self.json != "/v3/kv/txn"
     }
 
-    /// Whether a non-retryable error from this method ends a stream. That includes `Authenticate`, because the Go client
-    /// logs in each time that it opens or resumes a stream.
+    /// Whether a non-retryable error from this method ends a stream. That includes `Authenticate`, because the Go
+    /// client logs in each time that it opens or resumes a stream.
     pub fn carries_streams(&self) -> bool {
         !matches!(self.run, Run::Once(_)) || self.json == "/v3/auth/authenticate"
     }
@@ -166,8 +166,8 @@ impl Method {
         self.access.reads() || matches!(self.access, Anybody | Unasked)
     }
 
-    /// Whether the method is admitted even under overload: releases, renewals, and the status calls that operators need.
-    /// Watches count against `--max-streams` instead.
+    /// Whether the method is admitted even under overload: releases, renewals, and the status calls that operators
+    /// need. Watches count against `--max-streams` instead.
     pub fn is_always_taken(&self) -> bool {
         self.frees()
             || self.is_watch()

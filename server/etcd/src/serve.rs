@@ -71,7 +71,8 @@ impl Arrival {
         }
     }
 
-    /// Serves the call within its deadline, and words its errors so that clients retry what they would not see from etcd.
+    /// Serves the call within its deadline, and words its errors so that clients retry what they would not see from
+    /// etcd.
     pub async fn serve(self, input: impl Input) -> Answer<Served> {
         let Self { method, needs_leader, deadline, .. } = self;
         let app = self.guest.app.clone();

@@ -46,7 +46,8 @@ pub fn watch(
     Ok(stream::try_unfold((open, requests.fuse()), |(mut open, mut requests)| async move {
         loop {
             if let Some(response) = open.unsent.pop_front() {
-                // A policy change is visible in the state before its watchers are woken, so each response is checked too.
+                // A policy change is visible in the state before its watchers are woken, so each response is checked
+                // too.
                 if response.events.is_empty() || open.goes_on(response.watch_id)? {
                     return Ok(Some((response, (open, requests))));
                 }
@@ -67,7 +68,8 @@ pub fn watch(
 /// The state of one `Watch` stream.
 struct Open {
     call: Call,
-    /// Signals when the permissions of the watches must be checked again. An anonymous caller needs only the stream's check.
+    /// Signals when the permissions of the watches must be checked again. An anonymous caller needs only the stream's
+    /// check.
     vigil: Option<Vigil>,
     watches: Watches,
     forms: BTreeMap<i64, Form>,
@@ -80,7 +82,8 @@ struct Open {
 
 /// The options and auth context of one watch.
 struct Form {
-    /// Events after this revision include `prev_kv`. etcd omits it at the compacted revision, and Kubernetes relies on that.
+    /// Events after this revision include `prev_kv`. etcd omits it at the compacted revision, and Kubernetes relies on
+    /// that.
     previous_after: Option<Revision>,
     in_fragments: bool,
     /// A separate context, so that a revoked permission ends only this watch.

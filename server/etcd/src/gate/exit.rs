@@ -25,8 +25,8 @@ pub struct Exit {
 }
 
 impl Exit {
-    /// Returns the response to send. If the call `reads`, its result or error is returned only to a caller that still has
-    /// the permissions that it used.
+    /// Returns the response to send. If the call `reads`, its result or error is returned only to a caller that still
+    /// has the permissions that it used.
     pub fn leave<T>(&mut self, answer: Answer<T>, reads: bool) -> Answer<T> {
         let is_refusal = |fault: &Fault| refusal_of(fault.code).is_some();
         let is_refused = answer.as_ref().err().and_then(errors::cause).is_some_and(is_refusal);

@@ -87,7 +87,8 @@ mod tests {
         }
     }
 
-    /// Covers all short bodies of significant bytes. Valid JSON is split as by `serde_json`, and no byte is silently lost.
+    /// Covers all short bodies of significant bytes. Valid JSON is split as by `serde_json`, and no byte is silently
+    /// lost.
     #[test]
     fn every_body_is_split_whole_or_refused() {
         const BYTES: &[u8] = b"{}\"\\: a";

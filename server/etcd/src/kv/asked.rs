@@ -135,8 +135,9 @@ struct Writes<'a> {
 impl<'a> Writes<'a> {
     /// Rejects a key that is put twice, or put and deleted, by steps that can both be executed.
     ///
-    /// This copies two gaps in etcd's check, which applications rely on: a delete to the end of the keyspace is ignored,
-    /// and the deletes of a nested transaction are not checked against the puts of earlier nested transactions.
+    /// This copies two gaps in etcd's check, which applications rely on: a delete to the end of the keyspace is
+    /// ignored, and the deletes of a nested transaction are not checked against the puts of earlier nested
+    /// transactions.
     fn of(steps: &'a [Step]) -> Answer<Self> {
         let mut all = Self::default();
         all.deletes.extend(

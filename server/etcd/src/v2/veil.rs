@@ -22,7 +22,8 @@ impl Veil {
         Self((!guest.pass.is_stranger()).then(|| (guest.pass.clone(), asked.clone())))
     }
 
-    /// If the caller may not read `path`, returns the highest readable ancestor of the requested path, or else that path.
+    /// If the caller may not read `path`, returns the highest readable ancestor of the requested path, or else that
+    /// path.
     fn instead_of(&self, path: &Path) -> Option<Path> {
         let (pass, asked) = self.0.as_ref()?;
         let sight = pass.sight();

@@ -43,8 +43,8 @@ fn as_reason(status: &Status) -> String {
 }
 
 impl Open {
-    /// Authorizes a new watch and returns its auth context. The first watch is counted with its stream. Each further one
-    /// counts as a request and a stream against the caller's limits.
+    /// Authorizes a new watch and returns its auth context. The first watch is counted with its stream. Each further
+    /// one counts as a request and a stream against the caller's limits.
     pub(super) async fn admit(&mut self, keys: &Keys) -> Result<Pass, Fault> {
         let (app, pass) = (&self.call.app, self.call.pass.another());
         if !pass.skips_checks() {

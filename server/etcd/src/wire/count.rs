@@ -30,8 +30,8 @@ pub fn json_fits(json: &[u8]) -> bool {
     items <= JSON_ITEMS
 }
 
-/// Whether a protobuf request is within [`LIST_ITEMS`]. `None` if it is malformed, in which case it must not be decoded:
-/// prost decodes a field that overruns its message before it reports the error.
+/// Whether a protobuf request is within [`LIST_ITEMS`]. `None` if it is malformed, in which case it must not be
+/// decoded: prost decodes a field that overruns its message before it reports the error.
 pub fn protobuf_fits<M: Counted>(bytes: &[u8]) -> Option<bool> {
     Some(bytes.len() <= 2 * LIST_ITEMS || M::list_items(bytes, 0)? <= LIST_ITEMS)
 }
