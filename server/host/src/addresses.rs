@@ -1,7 +1,6 @@
-//! The addresses of a node: where it listens, and where others find it, as far as nobody says.
+//! Derives a node's listen and advertised addresses where the settings do not give them.
 //!
-//! A machine has many addresses. The right one is that by which it reaches the others of its cluster, and the system
-//! knows which that is.
+//! A machine has many addresses. The node uses the one from which the operating system routes to the other members.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,10 +11,10 @@ use tokio::net::UdpSocket;
 
 use crate::config::Config;
 
-/// A silent name server must not keep the next name waiting for long.
+/// Timeout of one DNS lookup, so that an unresponsive name server does not delay the next name for long.
 const LOOK_UP: Duration = Duration::from_secs(5);
 
-/// Listen where the others reach this node, unless somebody says where. On one machine the defaults are right.
+/// Sets the listen addresses that were not configured to `own`. If `own` is a loopback address, the defaults stay.
 pub fn listen_at(config: &mut Config, own: IpAddr) {
     if own.is_loopback() {
         return;
@@ -28,29 +27,29 @@ pub fn listen_at(config: &mut Config, own: IpAddr) {
     }
 }
 
-/// What to do about an address on which a node cannot listen.
+/// Advice to append to the error of a failed `bind`. Empty if there is none.
 #[must_use]
 pub fn way_on(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            ": another process has it. A second node on one machine needs --listen, --peer-listen and --data of its own"
+            ": another process is using this address. A second node on the same machine needs its own --listen, --peer-listen and --data"
         }
         io::ErrorKind::AddrNotAvailable => ": this machine does not have that address, see --listen",
         _ => "",
     }
 }
 
-/// What a data directory knows of its cluster, as `host:port`: the others first, for where this node was may be over.
+/// The peer addresses (`host:port`) recorded in a data directory. This node's is last, because it may have moved.
 #[must_use]
 pub fn known_to(home: &Identity) -> Vec<String> {
     let (own, others): (Vec<_>, Vec<_>) = home.members.iter().partition(|(id, _)| *id == home.node);
     others.into_iter().chain(own).map(|(_, member)| member.peer.clone()).collect()
 }
 
-/// The address of this machine by which it reaches the first of these (`host:port`) that has an address itself.
+/// The local address from which this machine reaches the first of `others` (`host:port`) that resolves and has a route.
 ///
 /// # Errors
-/// There is no way to any of them.
+/// None of them resolves to an address with a route.
 pub async fn towards(others: &[String]) -> io::Result<IpAddr> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "no address is known");
     for other in others {
@@ -69,16 +68,16 @@ pub async fn towards(others: &[String]) -> io::Result<IpAddr> {
     Err(failure)
 }
 
-/// All addresses of `host:port`.
+/// Resolves `host:port` to all of its addresses.
 ///
 /// # Errors
-/// The name is not known.
+/// The name cannot be resolved within five seconds.
 pub async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the name server does not answer");
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out");
     Ok(tokio::time::timeout(LOOK_UP, tokio::net::lookup_host(address)).await.map_err(late)??.collect())
 }
 
-/// Our side of the way to an address. Nothing is sent.
+/// The local address of the route to `other`. No packet is sent.
 async fn route(other: SocketAddr) -> io::Result<IpAddr> {
     let any: IpAddr =
         if other.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -87,12 +86,12 @@ async fn route(other: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// Whether an address is that of another machine.
+/// Whether an address belongs to another machine.
 pub async fn is_elsewhere(address: SocketAddr) -> bool {
     !address.ip().is_loopback() && route(address).await.is_ok_and(|own| own != address.ip())
 }
 
-/// Whether an address leads to the socket that listens here.
+/// Whether a connection to `address` would reach the local socket `listening`.
 pub async fn is_own(address: SocketAddr, listening: SocketAddr) -> bool {
     if address.port() != listening.port() {
         return false;
@@ -104,7 +103,7 @@ pub async fn is_own(address: SocketAddr, listening: SocketAddr) -> bool {
         || own.is_unspecified() && route(address).await.is_ok_and(|way| way == ip)
 }
 
-/// Where others find this node.
+/// The addresses that a node advertises.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
     /// `host:port` for the other nodes.
@@ -114,7 +113,8 @@ pub struct Told {
 }
 
 impl Told {
-    /// What a node tells, with `own` for all addresses where it listens on all. `None` is what nobody knows yet.
+    /// Derives the addresses from the settings. `own` replaces a wildcard listen address; without it, that field is
+    /// `None`.
     #[must_use]
     pub fn new(config: &Config, own: Option<IpAddr>) -> Self {
         let at = |address: SocketAddr| {
@@ -123,7 +123,7 @@ impl Told {
         };
         let listed = || config.initial_cluster.0.iter().find(|f| f.name == config.name).map(|f| &f.peer);
         let named = config.advertise_peer.as_ref().or_else(listed);
-        // Whoever names the machine for its peers names it for clients.
+        // A host name that is configured for peers is also advertised to clients.
         let host =
             named.and_then(|peer| peer.rsplit_once(':')).filter(|_| config.listen.ip().is_unspecified());
         let client = match host {
@@ -140,7 +140,7 @@ impl Told {
         }
     }
 
-    /// Whether something of it has to be found out.
+    /// Whether either address is still unknown.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.peer.is_none() || self.client.is_none()

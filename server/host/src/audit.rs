@@ -1,7 +1,7 @@
-//! The audit log: a line of JSON for each refusal, and for all that administers.
+//! The audit log, which has one JSON line for each denied request and each administrative action.
 //!
-//! One thread appends to the file, and opens it anew each time: whoever rotates it only has to rename it. Without a file
-//! the lines go to the node's log. Nobody waits for either; what is left out is counted, and the next line says so.
+//! One thread appends to the file and reopens it for every batch, so rotation only needs to rename it. Without a file,
+//! the lines go to the node's log. Callers never block: dropped lines are counted, and the next line reports the count.
 
 mod shares;
 
@@ -22,11 +22,11 @@ use serde::Serialize;
 use shares::{Folded, Shares, Verdict};
 pub use shares::{SHARE, SOURCES};
 
-/// Lines that wait for the disk.
+/// Maximum number of lines queued for the writer thread.
 const WAITING: usize = 4_096;
 const TEXT_CHARS: usize = 1_000;
 
-/// One line.
+/// The fields of one audit line.
 #[derive(Debug, Serialize)]
 pub struct Entry<'a> {
     pub time: Instant,
@@ -34,10 +34,10 @@ pub struct Entry<'a> {
     pub from: Option<IpAddr>,
     /// The method and its target.
     pub what: &'a str,
-    /// What else was asked for, or why it was refused.
+    /// Further parameters of the request, or the reason why it was denied.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub detail: &'a str,
-    /// `done`, the code of a problem, or `unknown` if the caller left.
+    /// `done`, an error code, or `unknown` if the caller disconnected.
     pub outcome: &'a str,
     pub revision: u64,
 }
@@ -57,7 +57,7 @@ enum Job {
     Confirm(SyncSender<()>),
 }
 
-/// See the module.
+/// A node's audit log. It writes to the node's log until [`Self::write_to`] gives it a file.
 #[derive(Default)]
 pub struct Audit {
     file: OnceLock<File>,
@@ -66,15 +66,17 @@ pub struct Audit {
     told: AtomicU64,
 }
 
-/// A file, and the thread that writes it.
+/// An audit file and the thread that writes it.
 pub struct File {
     jobs: SyncSender<Job>,
     failed: Arc<AtomicU64>,
 }
 
 impl File {
+    /// Creates the file if necessary, and starts its writer thread.
+    ///
     /// # Errors
-    /// It cannot be written.
+    /// The file cannot be opened for appending, or the thread cannot be started.
     pub fn open(path: &Path) -> io::Result<Self> {
         append(path, "")?;
         let (jobs, queue) = sync_channel(WAITING);
@@ -86,7 +88,7 @@ impl File {
 }
 
 impl Audit {
-    /// From now on lines go there.
+    /// Sends all further lines to `file`. Only the first call has an effect.
     pub fn write_to(&self, file: File) {
         self.file.get_or_init(|| file);
     }
@@ -122,7 +124,7 @@ impl Audit {
         self.shares.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Somebody has administered.
+    /// Records an administrative action. It is never folded into a count.
     pub fn note(&self, entry: &Entry<'_>) {
         self.write(entry, None);
     }
@@ -146,13 +148,13 @@ impl Audit {
         }
     }
 
-    /// Lines that were not written.
+    /// The number of lines that were dropped or failed to be written.
     #[must_use]
     pub fn left_out(&self) -> u64 {
         self.left_out.load(Relaxed) + self.file.get().map_or(0, |file| file.failed.load(Relaxed))
     }
 
-    /// Wait until all so far is written, but not for a disk that stands still.
+    /// Waits until all lines so far are written, for at most 300 ms in case the disk is stalled.
     pub fn flush(&self) {
         let folded = self.shares().take_folded();
         self.write_folded(&folded);
@@ -163,7 +165,7 @@ impl Audit {
     }
 }
 
-/// The beginning of a text that a caller has chosen.
+/// Truncates client-supplied text to 1,000 characters.
 #[must_use]
 pub fn short(text: &str) -> String {
     text.char_indices()
@@ -171,7 +173,7 @@ pub fn short(text: &str) -> String {
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
-/// One may have been typed in the place of a name.
+/// Masks access tokens, because a client may have typed one in place of a name.
 #[must_use]
 pub fn without_tokens(line: &str) -> String {
     let is_within = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_');
@@ -182,7 +184,7 @@ pub fn without_tokens(line: &str) -> String {
     line.split_inclusive(|it| !is_within(it)).map(masked).collect()
 }
 
-/// JSON leaves some as they are that terminals and viewers obey.
+/// Escapes the control and bidirectional characters that JSON allows but terminals and viewers interpret.
 fn escaped(json: &str) -> String {
     use std::fmt::Write as _;
     json.chars().fold(String::with_capacity(json.len() + 1), |mut out, it| {
@@ -209,7 +211,7 @@ fn write(path: &Path, queue: &Receiver<Job>, left_out: &AtomicU64) {
         if let Err(error) = &written {
             left_out.fetch_add(lines.len() as u64, Relaxed);
             if !has_failed {
-                tracing::error!(%error, path = %path.display(), "the audit log cannot be written");
+                tracing::error!(%error, path = %path.display(), "cannot write the audit log");
             }
         }
         has_failed = written.is_err();

@@ -1,7 +1,8 @@
-//! Configuration: every setting of a server once, with its flag, environment variable, file key, default and help.
+//! Defines every server setting once, with its flag, environment variable, file key, default and help text.
 //!
-//! Layers: flags > `CORACLE_*` > TOML file > default, merged setting by setting. Each value remembers where it came
-//! from. The command line builds its flags from [`SETTINGS`], so a setting is added in one place: the table below.
+//! Settings are merged one by one. A flag overrides a `CORACLE_*` variable, which overrides the TOML file, which
+//! overrides the default. Each value records its origin. The command line builds its flags from [`SETTINGS`], so a new
+//! setting needs only a row in the table below.
 
 mod file;
 mod former;
@@ -30,12 +31,15 @@ pub use paths::path;
 use text::Text;
 pub use text::{ClientAuth, LogFormat};
 
-/// What is known about one setting.
+/// The definition of one setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Setting {
-    /// `peer_listen`: the key in the file, as is `peer-listen`. The flag is `--peer-listen`, the variable `CORACLE_PEER_LISTEN`.
+    /// The name, such as `peer_listen`. It is the key in the file, where `peer-listen` also works. The flag is
+    /// `--peer-listen` and the variable is `CORACLE_PEER_LISTEN`.
     pub name: &'static str,
-    /// Placeholder in help texts: `ADDR`; empty if the flag alone means `true`.
+    /// The group that lists the setting in the help and the reference, such as `Limits`.
+    pub heading: &'static str,
+    /// The placeholder in the help text, such as `ADDR`. Empty if the flag alone means `true`.
     pub value_name: &'static str,
     /// The default as text; empty if there is none.
     pub default: &'static str,
@@ -43,7 +47,7 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// `peer-listen`
+    /// The flag without its leading dashes, such as `peer-listen`.
     #[must_use]
     pub fn flag(&self) -> String {
         self.name.replace('_', "-")
@@ -53,7 +57,7 @@ impl Setting {
         self.value_name == "LIST" || self.value_name.ends_with("...")
     }
 
-    /// `CORACLE_PEER_LISTEN`
+    /// The environment variable, such as `CORACLE_PEER_LISTEN`.
     #[must_use]
     pub fn variable(&self) -> String {
         format!("CORACLE_{}", self.name.to_ascii_uppercase())
@@ -68,7 +72,7 @@ pub enum Origin {
     /// Name of the variable.
     Environment(String),
     Flag,
-    /// Nobody gave it, but a flag that stands for it.
+    /// The value is implied by this other flag.
     Preset(&'static str),
 }
 
@@ -84,12 +88,12 @@ impl std::fmt::Display for Origin {
     }
 }
 
-/// Why a configuration is refused. `Display` names the setting, the value and where it was given.
+/// Why a configuration is rejected. `Display` names the setting, the value and its origin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     #[error("cannot read the configuration file: {reason} path={}", path.display())]
     Unreadable { path: PathBuf, reason: String },
-    #[error("not a configuration file: {reason} path={}", path.display())]
+    #[error("invalid configuration file: {reason} path={}", path.display())]
     Malformed { path: PathBuf, reason: String },
     #[error("unknown setting in {origin}: {} name={name}", misspelt::key(name))]
     Unknown { name: String, origin: Origin },
@@ -99,7 +103,7 @@ pub enum ConfigError {
     Contradiction(String),
 }
 
-/// A setting is read by the rule behind its `=>`, or else as its type is.
+/// A setting is parsed by the function after its `=>`, or by default with [`SettingValue::read`].
 macro_rules! rule {
     () => {
         |_, text| Text::read(text)
@@ -112,27 +116,35 @@ macro_rules! rule {
 type Rule<T> = fn(&Former, &str) -> Result<T, String>;
 
 macro_rules! settings {
-    ($($name:ident: $type:ty = $default:literal $value_name:literal $help:literal $(=> $rule:expr)?;)*) => {
+    ($($heading:literal {
+        $($name:ident: $type:ty = $default:literal $value_name:literal $help:literal $(=> $rule:expr)?;)*
+    })*) => {
         /// All settings of a server.
         #[derive(Debug, Clone)]
         pub struct Config {
-            $(#[doc = $help] pub $name: $type,)*
+            $($(#[doc = $help] pub $name: $type,)*)*
             origins: Vec<Origin>,
             warnings: Vec<String>,
         }
 
         /// Every setting, in the order of help and `--print-config`.
         pub const SETTINGS: &[Setting] = &[
-            $(Setting { name: stringify!($name), value_name: $value_name, default: $default, help: $help },)*
+            $($(Setting {
+                name: stringify!($name),
+                heading: $heading,
+                value_name: $value_name,
+                default: $default,
+                help: $help,
+            },)*)*
         ];
 
         impl Config {
             fn read(layers: &Layers, former: &Former) -> Result<Self, ConfigError> {
                 Ok(Self {
-                    $($name: {
+                    $($($name: {
                         let rule: Rule<$type> = rule!($($rule)?);
                         layers.read(stringify!($name), |text| rule(former, text))?
-                    },)*
+                    },)*)*
                     origins: SETTINGS.iter().map(|setting| layers.of(setting.name).origin.clone()).collect(),
                     warnings: Vec::new(),
                 })
@@ -141,7 +153,7 @@ macro_rules! settings {
             /// Every setting with its value and where that came from, for `--print-config`.
             #[must_use]
             pub fn values(&self) -> Vec<(&'static Setting, String, &Origin)> {
-                let texts = [$(Text::show(&self.$name),)*];
+                let texts = [$($(Text::show(&self.$name),)*)*];
                 SETTINGS.iter().zip(texts).zip(&self.origins).map(|((s, text), origin)| (s, text, origin)).collect()
             }
         }
@@ -149,83 +161,109 @@ macro_rules! settings {
 }
 
 settings! {
-    data: PathBuf = "./coracle-data" "DIR" "Holds log, checkpoints and identity; created if absent";
-    name: String = "n1" "NAME" "Name of this node, unique in the cluster; if nobody gives one, the data directory knows it, and who joins takes the first free of n1, n2, n3 ..." => Former::name;
-    listen: SocketAddr = "127.0.0.1:7070" "ADDR" "Where clients connect (HTTP): HOST:PORT, PORT on loopback, :PORT on all addresses; who joins a cluster on other machines listens where they reach this one";
-    peer_listen: SocketAddr = "127.0.0.1:7071" "ADDR" "Where the other nodes connect; as for --listen";
-    metrics_listen: Option<SocketAddr> = "" "ADDR" "A further port with only /livez, /readyz and /metrics, in plain HTTP and without certificates; as for --listen [default: none]";
-    etcd_listen: Option<SocketAddr> = "" "ADDR" "A further port for clients, such as etcd's 127.0.0.1:2379; each port for clients speaks all protocols; as for --listen [default: none]";
-    advertise_url: Option<String> = "" "URL" "Base URL by which clients reach this node [default: from --listen]" => rules::base_url;
-    advertise_peer: Option<String> = "" "HOST:PORT" "Address by which the other nodes reach this one [default: from --initial-cluster or --peer-listen]" => rules::peer;
-    initial_cluster: Founders = "" "LIST" "Founding members, the same text on each: n1=host:7071,n2=host:7071,... [default: a cluster of one]" => Former::founders;
-    cluster_token: String = "coracle" "TEXT" "With --initial-cluster: keeps clusters with equal addresses apart; the same on each founding member" => |former, text| Ok(former.token(text));
-    join: Vec<String> = "" "URL,..." "With an empty data directory: become a member of the cluster that these nodes belong to, and vote as soon as this one has caught up" => rules::urls;
-    learner: bool = "false" "" "With --join: never vote, only follow";
-    join_token_file: Option<PathBuf> = "" "FILE" "File with the token for --join when authentication is enabled. The token needs the rule `write join` [default: --admin-token-file, if it is there]";
-    join_ca: Option<PathBuf> = "" "FILE" "With --join https://: authority that signs the certificates of those nodes, PEM [default: those of the system and in this node's other files]";
-    join_cert: Option<PathBuf> = "" "FILE" "With --join https://: client certificate to show, PEM [default: one of this node's own]";
-    join_key: Option<PathBuf> = "" "FILE" "Its private key, PEM";
-    tls_cert: Option<PathBuf> = "" "FILE" "Certificate chain for clients, PEM";
-    tls_key: Option<PathBuf> = "" "FILE" "Its private key, PEM";
-    tls_client_ca: Option<PathBuf> = "" "FILE" "Authority that signs client certificates, PEM";
-    tls_client_auth: ClientAuth = "none" "MODE" "Client certificates: none, optional or required";
-    tls_client_cn: bool = "false" "" "The common name of a client certificate names a user, as its alternative names do";
-    tls_client_crl: Option<PathBuf> = "" "FILE" "Client certificates that are revoked: lists of the authorities in --tls-client-ca, PEM";
-    admin_token_file: Option<PathBuf> = "" "FILE" "A node that founds a new cluster closes it, with the token in this file for its administrator; if there is no such file, the founder whose name sorts first draws one. A cluster that exists stays as it is";
-    login_ttl: Span = "12h" "DURATION" "Lifetime of the token that a login at this node returns" => rules::positive;
-    min_password_length: usize = "1" "N" "Minimum number of characters in a password that is set at this node. Existing passwords stay valid" => rules::positive;
-    audit_log: Option<PathBuf> = "" "FILE" "Where refusals and all that administers are written, as lines of JSON [default: into the log]";
-    peer_secret_file: Option<PathBuf> = "" "FILE" "Secret by which the nodes prove to each other that they are members, as `coracle cert secret` makes it; while it is changed, one a line";
-    default_peer_secret_file: Option<PathBuf> = "" "FILE" "For packages and images: counts as --peer-secret-file if it is there and the peers have no other proof. A node that founds a cluster alone draws it; several founders need it";
-    peer_allow_plain: bool = "false" "" "While a running cluster gets a secret or certificates: nodes that have neither still count as members";
-    peer_tls_cert: Option<PathBuf> = "" "FILE" "Certificate of this node for its peers, PEM";
-    peer_tls_key: Option<PathBuf> = "" "FILE" "Its private key, PEM";
-    peer_tls_ca: Option<PathBuf> = "" "FILE" "Authority that signs the certificates of all nodes, PEM";
-    peer_tls_crl: Option<PathBuf> = "" "FILE" "Certificates of nodes that are revoked: lists of the authorities in --peer-tls-ca, PEM";
-    allowed_host: Vec<hosts::HostPattern> = "" "HOST,..." "Further names clients may use in the Host header without TLS and authentication (addresses, localhost, the name of this machine and advertised names always are); *.svc.local allows all below it, * all";
-    quota: ByteSize = "2GiB" "SIZE" "Live data above this refuses growth; if nobody sets it, a new cluster takes a quarter of the memory there is where that is less" => rules::positive;
-    history_age: Span = "10m" "DURATION" "Old revisions are kept at least this long, unless the next two are exceeded";
-    history_count: u64 = "100000" "N" "Changes kept at most";
-    history_bytes: ByteSize = "64MiB" "SIZE" "Bytes of changes kept at most";
-    etcd_history: bool = "false" "" "Keep old revisions until a client compacts them, as etcd does: no bound of age or count, and --history-bytes 512MiB, unless those are given";
-    etcd_progress_interval: Span = "5s" "DURATION" "A quiet watch of etcd that asks for it is told its progress this often" => rules::positive;
-    max_value: ByteSize = "1MiB" "SIZE" "Largest value, at most 1MiB" => rules::positive;
-    max_connections: usize = "12000" "N" "Client connections at once" => rules::positive;
-    max_requests: usize = "4096" "N" "Requests worked on at once; renewals, releases and deletes are always taken" => rules::positive;
-    max_waiters: usize = "10000" "N" "Requests that wait at once, such as for a lock";
-    max_streams: usize = "11000" "N" "Open streams at once";
-    max_unsent: Option<ByteSize> = "" "SIZE" "Large requests and answers on their way at once, all together; beyond it answers go that nobody reads [default: a sixteenth of the memory there is, at most 256MiB]";
-    heartbeat_interval: Span = "100ms" "DURATION" "Time between the Raft leader's heartbeats, from 10ms to 5s. Above 150ms of round-trip time between nodes, use at least that time. Use the same value on all nodes" => timing::heartbeat_interval;
-    election_timeout: Span = "500ms" "DURATION" "Raft election timeout, from 50ms to 30s and at least 3 heartbeat intervals (5 recommended). Replacing a failed leader takes about 3 times this long" => timing::election_timeout;
-    request_timeout: Span = "5s" "DURATION" "A request that has no answer by then gets 503 or 504" => rules::positive;
-    header_timeout: Span = "10s" "DURATION" "Time to send the head of a request" => rules::positive;
-    body_timeout: Span = "30s" "DURATION" "Time to send the body of a request" => rules::positive;
-    idle_timeout: Span = "2m" "DURATION" "A connection without a request is closed after this; unless this is set, HTTP/2 connections stay open while there is room" => rules::positive;
-    shutdown_delay: Span = "0s" "DURATION" "When asked to stop, serve on for so long while /readyz says 503, so that balancers notice";
-    shutdown_grace: Span = "10s" "DURATION" "Time for running requests when stopping";
-    checkpoint_interval: Span = "30s" "DURATION" "A checkpoint is written this often while there are changes";
-    checkpoint_bytes: ByteSize = "64MiB" "SIZE" "A checkpoint is written after about so much log";
-    segment_bytes: Option<ByteSize> = "" "SIZE" "Size of a log file [default: a thirty-second of the disk, from 4MiB to 64MiB]" => rules::segment;
-    keep_log_entries: u64 = "100000" "N" "Log kept for members that were away, unless it exceeds the next; who was away for longer gets a snapshot";
-    keep_log_bytes: ByteSize = "128MiB" "SIZE" "The same in bytes";
-    snapshot_dir: Option<PathBuf> = "" "DIR" "Save backups of the whole state here, best on another disk; created if absent";
-    snapshot_every: Span = "1h" "DURATION" "With --snapshot-dir: one this often" => rules::period;
-    snapshot_keep: usize = "48" "N" "With --snapshot-dir: the newest so many stay" => rules::positive;
-    hold_level: bool = "false" "" "During an upgrade: the rules of this version do not come into force, so that every member can go back to the version before";
-    refuse_entry: Vec<u64> = "" "INDEX,..." "Log entries that panic on every node, to be refused instead: the same on all nodes";
-    threads: usize = "0" "N" "Threads for requests; 0 means half the cores, at most 8";
-    metrics_queues: usize = "100" "N" "Queues, and subscriptions, that /metrics shows by name: those with the oldest messages. 0 shows no names";
-    log_format: LogFormat = "pretty" "FORMAT" "pretty or json";
-    log_level: String = "info" "FILTER" "error, warn, info, debug (a line for each request), or a filter such as info,openraft=debug" => rules::log_level;
-    otlp: Option<String> = "" "URL" "Export each call as a span to this collector, by OTLP over HTTP; its port for that is usually 4318" => otlp::url;
-    otlp_sample: Ratio = "1" "RATIO" "With --otlp: the part of the calls without a traceparent that is exported, from 0 to 1; for the others their caller has decided";
-    otlp_headers: Headers = "" "NAME=VALUE,..." "With --otlp: headers for the collector, such as authorization=Bearer%20TOKEN; as a flag other users of the machine see them";
-    otlp_resource: Pairs = "" "NAME=VALUE,..." "With --otlp: attributes of this node, such as service.name=coracle-eu";
-    otlp_ca: Option<PathBuf> = "" "FILE" "With --otlp https://: authority that signs the certificate of the collector, PEM [default: those of the system]";
+    "Node" {
+        data: PathBuf = "./coracle-data" "DIR" "Data directory, which holds the log, the checkpoint and the node's identity. It is created if it does not exist";
+        name: String = "n1" "NAME" "Name of this node, unique in the cluster, 1 to 64 bytes. If unset, an existing data directory supplies it, and a joining node takes the first free name of n1, n2, n3 ..." => Former::name;
+        threads: usize = "0" "N" "Number of threads that serve requests. 0 means half of the CPU cores, at least 1 and at most 8";
+    }
+    "Addresses" {
+        listen: SocketAddr = "127.0.0.1:7070" "ADDR" "Listen address for clients (HTTP and gRPC): HOST:PORT, PORT for loopback, or :PORT for all interfaces. If unset, a node that joins a cluster on other machines listens on the address from which it reaches them";
+        peer_listen: SocketAddr = "127.0.0.1:7071" "ADDR" "Listen address for traffic between nodes. The syntax, and the behavior when joining, are those of --listen";
+        metrics_listen: Option<SocketAddr> = "" "ADDR" "Listen address of an additional port that serves only /livez, /readyz and /metrics, over plain HTTP and without client certificates. Same syntax as --listen [default: none]";
+        advertise_url: Option<String> = "" "URL" "Base URL at which clients reach this node [default: derived from --listen]" => rules::base_url;
+        advertise_peer: Option<String> = "" "HOST:PORT" "Address at which the other nodes reach this node [default: derived from --initial-cluster or --peer-listen]" => rules::peer;
+        allowed_host: Vec<hosts::HostPattern> = "" "HOST,..." "Additional names that clients may send in the Host header when neither TLS nor authentication is enabled. *.svc.local allows all subdomains, and * allows any name. IP addresses, localhost, this machine's name and the advertised names are always allowed [default: none]";
+    }
+    "Cluster bootstrap and joining" {
+        initial_cluster: Founders = "" "LIST" "Initial members of a new cluster, as n1=HOST:PORT,n2=HOST:PORT,... with their peer addresses. Use exactly the same list on each of them [default: a single-node cluster]" => Former::founders;
+        cluster_token: String = "coracle" "TEXT" "Text that distinguishes clusters whose --initial-cluster is the same. Use the same value on each initial member. It is not a password" => |former, text| Ok(former.token(text));
+        join: Vec<String> = "" "URL,..." "Client URLs of members of an existing cluster. A node with an empty data directory joins that cluster, and becomes a voter once it has caught up [default: none]" => rules::urls;
+        learner: bool = "false" "" "Join as a permanent learner, which replicates the log but never votes. Requires --join";
+        join_token_file: Option<PathBuf> = "" "FILE" "File with the access token for --join when authentication is enabled. The token needs the rule `write join` [default: --admin-token-file, if that file exists]";
+        join_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the servers in --join when it uses HTTPS [default: the system's CAs and those in this node's other TLS files]";
+        join_cert: Option<PathBuf> = "" "FILE" "Client certificate (PEM) to present to the servers in --join when it uses HTTPS [default: one of this node's own certificates]";
+        join_key: Option<PathBuf> = "" "FILE" "Private key (PEM) of --join-cert [default: read from the --join-cert file]";
+    }
+    "Client TLS" {
+        tls_cert: Option<PathBuf> = "" "FILE" "Server certificate chain (PEM) for the client ports. Setting it enables TLS [default: none]";
+        tls_key: Option<PathBuf> = "" "FILE" "Private key (PEM) of --tls-cert";
+        tls_client_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify client certificates [default: none]";
+        tls_client_auth: ClientAuth = "none" "MODE" "Whether clients must present a certificate (mTLS): none, optional or required";
+        tls_client_cn: bool = "false" "" "Accept the common name (CN) of a client certificate as a user name, in addition to its subject alternative names";
+        tls_client_crl: Option<PathBuf> = "" "FILE" "Certificate revocation lists (PEM) for client certificates, issued by the CAs in --tls-client-ca [default: none]";
+    }
+    "Authentication" {
+        admin_token_file: Option<PathBuf> = "" "FILE" "File with the first admin token. If set, a new cluster is bootstrapped with authentication enabled. If the file does not exist, the initial member whose name sorts first generates the token and writes it. An existing cluster is not changed [default: none]";
+        login_ttl: Span = "12h" "DURATION" "Lifetime of the access token that a login at this node returns" => rules::positive;
+        min_password_length: usize = "1" "N" "Minimum number of characters in a password that is set at this node. Existing passwords stay valid" => rules::positive;
+        audit_log: Option<PathBuf> = "" "FILE" "File that receives the audit log: one JSON line for each denied request and administrative action [default: the node's log]";
+    }
+    "Peer authentication and TLS" {
+        peer_secret_file: Option<PathBuf> = "" "FILE" "File with the shared secret with which nodes authenticate each other. Create it with `coracle cert secret`. During a rotation it has one secret per line [default: none]";
+        default_peer_secret_file: Option<PathBuf> = "" "FILE" "Fallback for --peer-secret-file, meant for packages and images. It is used if it exists and neither --peer-secret-file nor --peer-tls-cert is set. A node that bootstraps a single-node cluster generates it; with several initial members it must already exist [default: none]";
+        peer_allow_plain: bool = "false" "" "Also accept peers that have neither a secret nor a certificate. Use it only while adding those to a running cluster";
+        peer_tls_cert: Option<PathBuf> = "" "FILE" "Certificate (PEM) that this node presents to its peers. Setting it enables mTLS between nodes [default: none]";
+        peer_tls_key: Option<PathBuf> = "" "FILE" "Private key (PEM) of --peer-tls-cert";
+        peer_tls_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the certificates of all nodes";
+        peer_tls_crl: Option<PathBuf> = "" "FILE" "Certificate revocation lists (PEM) for node certificates, issued by the CAs in --peer-tls-ca [default: none]";
+    }
+    "Storage and history" {
+        quota: ByteSize = "2GiB" "SIZE" "Size limit for live data. Above it, writes that add data are rejected. If unset, a new cluster uses a quarter of the available memory when that is less than the default" => rules::positive;
+        history_age: Span = "10m" "DURATION" "Minimum time for which old revisions are kept, unless --history-count or --history-bytes is exceeded";
+        history_count: u64 = "100000" "N" "Maximum number of changes kept in history";
+        history_bytes: ByteSize = "64MiB" "SIZE" "Maximum total size of the changes kept in history";
+        checkpoint_interval: Span = "30s" "DURATION" "Time between checkpoints while there are changes";
+        checkpoint_bytes: ByteSize = "64MiB" "SIZE" "Approximate amount of new log after which a checkpoint is written";
+        segment_bytes: Option<ByteSize> = "" "SIZE" "Size of each write-ahead log file: a multiple of 4KiB, at least 8KiB and below 4GiB [default: 1/32 of the disk, from 4MiB to 64MiB]" => rules::segment;
+        keep_log_entries: u64 = "100000" "N" "Number of log entries retained so that lagging members can catch up, within --keep-log-bytes. A member that is further behind receives a snapshot";
+        keep_log_bytes: ByteSize = "128MiB" "SIZE" "Maximum size of the log that --keep-log-entries retains";
+    }
+    "Backups" {
+        snapshot_dir: Option<PathBuf> = "" "DIR" "Directory for periodic backups of the whole state, preferably on another disk. It is created if it does not exist [default: none, no backups are saved]";
+        snapshot_every: Span = "1h" "DURATION" "Time between backups in --snapshot-dir, at least 1s" => rules::period;
+        snapshot_keep: usize = "48" "N" "Number of backups to keep in --snapshot-dir. Older ones are deleted" => rules::positive;
+    }
+    "Limits" {
+        max_value: ByteSize = "1MiB" "SIZE" "Maximum size of a value, at most 1MiB" => rules::positive;
+        max_connections: usize = "12000" "N" "Maximum number of open client connections" => rules::positive;
+        max_requests: usize = "4096" "N" "Maximum number of requests processed at once. Renewals, releases and deletes are always admitted" => rules::positive;
+        max_waiters: usize = "10000" "N" "Maximum number of requests that wait at once, for example for a lock";
+        max_streams: usize = "11000" "N" "Maximum number of open streams, such as watches";
+        max_unsent: Option<ByteSize> = "" "SIZE" "Memory limit for large request and response bodies in transit. Above it, the node drops responses that clients have stopped reading [default: 1/16 of the available memory, from 16MiB to 256MiB]";
+    }
+    "Timing" {
+        heartbeat_interval: Span = "100ms" "DURATION" "Time between the Raft leader's heartbeats, from 10ms to 5s. Above 150ms of round-trip time between nodes, use at least that time. Use the same value on all nodes" => timing::heartbeat_interval;
+        election_timeout: Span = "500ms" "DURATION" "Raft election timeout, from 50ms to 30s and at least 3 heartbeat intervals (5 recommended). Replacing a failed leader takes about 3 times this long" => timing::election_timeout;
+        request_timeout: Span = "5s" "DURATION" "Time limit for processing a request. After it, the request fails with 503 or 504" => rules::positive;
+        header_timeout: Span = "10s" "DURATION" "Time limit for a client to send the headers of a request" => rules::positive;
+        body_timeout: Span = "30s" "DURATION" "Time limit for a client to send the body of a request" => rules::positive;
+        idle_timeout: Span = "2m" "DURATION" "Time after which a connection without requests is closed. If unset, idle HTTP/2 connections stay open while there is capacity for them" => rules::positive;
+        shutdown_delay: Span = "0s" "DURATION" "Time for which a stopping node keeps serving while /readyz returns 503, so that load balancers can remove it";
+        shutdown_grace: Span = "10s" "DURATION" "Time that running requests get to finish during shutdown";
+    }
+    "etcd compatibility" {
+        etcd_listen: Option<SocketAddr> = "" "ADDR" "Listen address of an additional client port, such as etcd's 127.0.0.1:2379. Every client port serves all protocols. Same syntax as --listen [default: none]";
+        etcd_history: bool = "false" "" "Keep old revisions until a client compacts them, as etcd does. This lifts --history-age and --history-count and sets --history-bytes to 512MiB, except for those that you set yourself";
+        etcd_progress_interval: Span = "5s" "DURATION" "Time between progress notifications on an idle etcd watch that requests them" => rules::positive;
+    }
+    "Upgrades and recovery" {
+        hold_level: bool = "false" "" "Keep the cluster at its current feature level during an upgrade, so that every member can be rolled back to the previous version";
+        refuse_entry: Vec<u64> = "" "INDEX,..." "Indexes of log entries to reject instead of applying, to get past an entry that makes every node panic. Use the same list on all nodes [default: none]";
+    }
+    "Logging, metrics and tracing" {
+        log_format: LogFormat = "pretty" "FORMAT" "Format of log lines: pretty or json";
+        log_level: String = "info" "FILTER" "Log level: error, warn, info or debug (which logs every request), or a filter such as info,openraft=debug" => rules::log_level;
+        metrics_queues: usize = "100" "N" "Number of queues, and of subscriptions, that /metrics reports by name. Those with the oldest messages are chosen. 0 reports no names";
+        otlp: Option<String> = "" "URL" "URL of an OpenTelemetry collector that receives a span for each request, over OTLP/HTTP (usually port 4318) [default: none]" => otlp::url;
+        otlp_sample: Ratio = "1" "RATIO" "Fraction of requests without a traceparent header that are exported to --otlp, from 0 to 1. Other requests follow the caller's sampling decision";
+        otlp_headers: Headers = "" "NAME=VALUE,..." "HTTP headers to send to --otlp, such as authorization=Bearer%20TOKEN. Given as a flag, they are visible to other users of the machine [default: none]";
+        otlp_resource: Pairs = "" "NAME=VALUE,..." "Resource attributes of the spans sent to --otlp, such as service.name=coracle-eu [default: none]";
+        otlp_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the collector when --otlp uses HTTPS [default: the system's CAs]";
+    }
 }
 
 impl LogFormat {
-    /// As [`Config::load`] would have it, whatever else is wrong: for saying what is.
+    /// The log format that [`Config::load`] would choose, ignoring errors in other settings. It is used to report them.
     pub fn wanted(
         flag: Option<String>,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
@@ -244,9 +282,11 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Merge the layers and check the whole. `flags` are (setting name, value) pairs, `variables` the whole
-    /// environment (what is no setting is at most [warned of](Self::warnings)), `file` is
-    /// `--config`, or `CORACLE_CONFIG` if absent. An empty value unsets an optional setting.
+    /// Merges flags, environment and file, and validates the result.
+    ///
+    /// `flags` are (setting name, value) pairs. `variables` is the whole environment; an unknown variable causes at
+    /// most a [warning](Self::warnings). `file` is `--config`, and defaults to `CORACLE_CONFIG`. An empty value unsets
+    /// an optional setting.
     ///
     /// # Errors
     /// See [`ConfigError`].
@@ -267,13 +307,13 @@ impl Config {
         Ok(config)
     }
 
-    /// What was taken or passed over, and is hardly what somebody meant.
+    /// Warnings about settings that were accepted or ignored, but are probably mistakes.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// Whether somebody gave this setting a value, and be it the default. The default alone is nobody's wish.
+    /// Whether the setting was given explicitly, even if with the default value.
     #[must_use]
     pub fn is_given(&self, name: &str) -> bool {
         let given = |(setting, text, origin): (&Setting, String, &Origin)| {
@@ -282,17 +322,17 @@ impl Config {
         self.values().into_iter().any(given)
     }
 
-    /// Settings that contradict each other.
+    /// Checks for settings that contradict each other.
     ///
     /// # Errors
     /// [`ConfigError::Contradiction`].
     pub fn check(&self) -> Result<(), ConfigError> {
         let all_or_none = |files: &[bool]| files.iter().all(|f| *f) || !files.iter().any(|f| *f);
         let founders = &self.initial_cluster.0;
-        // A node with data has its name there.
+        // An existing data directory records the node's name.
         let knows_itself = !self.is_given("name") && self.data.join("IDENTITY").exists();
         let wrong = if !all_or_none(&[self.tls_cert.is_some(), self.tls_key.is_some()]) {
-            "tls_cert and tls_key go together".to_owned()
+            "tls_cert and tls_key must be set together".to_owned()
         } else if self.tls_client_auth != ClientAuth::None
             && (self.tls_client_ca.is_none() || self.tls_cert.is_none())
         {
@@ -302,13 +342,15 @@ impl Config {
             self.peer_tls_key.is_some(),
             self.peer_tls_ca.is_some(),
         ]) {
-            "peer_tls_cert, peer_tls_key and peer_tls_ca go together".to_owned()
+            "peer_tls_cert, peer_tls_key and peer_tls_ca must be set together".to_owned()
         } else if self.tls_client_crl.is_some() && self.tls_client_auth == ClientAuth::None {
-            "tls_client_crl needs tls_client_auth: without it no client shows a certificate".to_owned()
+            "tls_client_crl needs tls_client_auth: without it, clients are not asked for certificates"
+                .to_owned()
         } else if self.peer_tls_crl.is_some() && self.peer_tls_ca.is_none() {
             "peer_tls_crl needs peer_tls_cert, peer_tls_key and peer_tls_ca".to_owned()
         } else if !self.join.is_empty() && !founders.is_empty() {
-            "join and initial_cluster exclude each other: a node joins a cluster or founds one".to_owned()
+            "join and initial_cluster are mutually exclusive: a node either joins a cluster or bootstraps one"
+                .to_owned()
         } else if let Some(url) =
             self.join.iter().find(|url| !matches!(url.split_once("://"), None | Some(("http" | "https", _))))
         {
@@ -317,7 +359,7 @@ impl Config {
             && [self.listen, self.peer_listen].iter().any(|other| places::overlap(metrics, *other))
         {
             format!(
-                "metrics_listen needs a port of its own: clients or peers have this one address={metrics}"
+                "metrics_listen needs its own port: this one is used by listen or peer_listen address={metrics}"
             )
         } else if let Some(etcd) = self.etcd_listen
             && [self.listen, self.peer_listen]
@@ -326,20 +368,20 @@ impl Config {
                 .any(|it| places::overlap(etcd, *it))
         {
             format!(
-                "etcd_listen needs a port of its own; that of listen speaks etcd's protocols without it address={etcd}"
+                "etcd_listen needs its own port, or leave it unset: the port of listen already serves etcd's protocols address={etcd}"
             )
         } else if self.learner && self.join.is_empty() {
-            "--learner goes with --join: who founds a cluster votes".to_owned()
+            "--learner requires --join: the initial members of a cluster are always voters".to_owned()
         } else if !founders.is_empty() && !knows_itself && !founders.iter().any(|f| f.name == self.name) {
             format!("initial_cluster does not list this node name={}", self.name)
         } else if self.max_value.0 > coracle_store::limits::VALUE_BYTES as u64 {
             format!(
-                "max_value is over its bound limit={} actual={}",
+                "max_value exceeds its limit limit={} actual={}",
                 coracle_store::limits::VALUE_BYTES,
                 self.max_value.0
             )
         } else if self.name.is_empty() || self.name.len() > 64 {
-            "name must have 1 to 64 bytes".to_owned()
+            "name must be 1 to 64 bytes long".to_owned()
         } else {
             return timing::check(self).map_err(ConfigError::Contradiction);
         };

@@ -1,19 +1,20 @@
-//! Open files: the limit, and how many of them are for clients.
+//! Raises the open file limit, and divides it between the node and client connections.
 //!
-//! A log that cannot begin a segment stops the node, so what clients may take leaves enough for the node itself.
+//! A node stops if it cannot create a log segment, so clients must never be able to use up its file descriptors.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Config;
 
-/// For log, checkpoint, snapshots and the connections from and to peers, whose listener takes 256 at most.
+/// Descriptors reserved for the log, the checkpoint, snapshots and peer connections. The peer listener accepts at most
+/// 256.
 const OWN: u64 = 320;
-/// Connections at once on the port for metrics, if there is one.
+/// Maximum concurrent connections on the metrics port, if there is one.
 pub const PROBES: usize = 32;
-/// What macOS grants where it calls the hard limit unlimited and refuses that.
+/// The limit that macOS grants. It reports the hard limit as unlimited, but rejects that value.
 const OPEN_MAX: u64 = 10240;
 
-/// Raise the limit as far as the system lets us, and take no more connections than it leaves room for.
+/// Raises the open file limit as far as the system allows, and lowers `max_connections` to fit within it.
 pub fn bound(mut config: Config) -> Config {
     let files = raise();
     let room = for_clients(files.saturating_sub(config.metrics_listen.map_or(0, |_| PROBES as u64)));
@@ -22,16 +23,16 @@ pub fn bound(mut config: Config) -> Config {
             files,
             connections = room,
             wanted = config.max_connections,
-            "the limit of open files leaves room for fewer client connections than --max-connections"
+            "the open file limit allows fewer client connections than --max-connections; raise it with `ulimit -n` or LimitNOFILE"
         );
         config.max_connections = room;
     } else {
-        tracing::info!(files, "limit of open files");
+        tracing::info!(files, "open file limit");
     }
     config
 }
 
-/// The limit from now on.
+/// Raises the soft limit, and returns the limit that is now in effect.
 fn raise() -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current == maximum {
@@ -41,13 +42,13 @@ fn raise() -> u64 {
     match raise_to(maximum).or_else(|_| raise_to(current.max(Some(OPEN_MAX)))) {
         Ok(files) => files.unwrap_or(u64::MAX),
         Err(error) => {
-            tracing::warn!(%error, current, "the limit of open files could not be raised");
+            tracing::warn!(%error, current, "cannot raise the open file limit");
             current.unwrap_or(u64::MAX)
         }
     }
 }
 
-/// Where there are few, half of them are the node's.
+/// The descriptors available to clients. Under a low limit, the node keeps half.
 fn for_clients(files: u64) -> usize {
     usize::try_from(files - OWN.min(files / 2)).unwrap_or(usize::MAX)
 }

@@ -1,4 +1,4 @@
-//! What a node stands on: its settings, and the addresses, memory, open files and log lines of its machine.
+//! A node's environment: its settings, network addresses, memory and file limits, logging, audit log and trace export.
 
 pub mod addresses;
 pub mod audit;

@@ -1,7 +1,7 @@
-//! The memory there is for this process, and what follows from it.
+//! Determines the memory available to this process, and the defaults that are derived from it.
 //!
-//! A control group ends a process that goes past its limit, whatever the machine has (cgroup-v2 `memory.max`, cgroup-v1
-//! `memory.limit_in_bytes`); the limits of all groups around it hold as well.
+//! A cgroup kills a process that exceeds its limit (v2 `memory.max`, v1 `memory.limit_in_bytes`), however much memory
+//! the machine has. The limits of all parent cgroups apply too.
 
 use std::path::Path;
 
@@ -10,10 +10,11 @@ use coracle_store::Settings;
 use rustix::process::{Resource, getrlimit};
 
 const MIB: u64 = 1024 * 1024;
-/// Small keys take more than twice what they count, and half as much again while they come fast.
+/// Bytes of memory per byte of quota. Small keys use more than twice their counted size, and 50% more under fast
+/// writes.
 const BYTES_A_LIVE_BYTE: u64 = 4;
 
-/// Memory for this process in bytes: that of the machine, or less where there is a limit; `None` where nobody says.
+/// The memory available to this process in bytes: the machine's memory or a lower limit. `None` if it is unknown.
 #[must_use]
 pub fn available() -> Option<u64> {
     let data = getrlimit(Resource::Data).current;
@@ -21,38 +22,38 @@ pub fn available() -> Option<u64> {
     [files, data].into_iter().flatten().min()
 }
 
-/// Memory that this process takes now, in bytes; `None` where nobody says.
+/// The resident memory of this process in bytes. `None` if it is unknown.
 #[must_use]
 pub fn resident() -> Option<u64> {
     bytes_of(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 
-/// Of a line such as `MemTotal:  1024 kB`.
+/// Parses a line such as `MemTotal:  1024 kB` to bytes.
 fn bytes_of(text: &str, label: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(label))?;
     value.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// The quota of a new cluster: no more than the usual one.
+/// The default quota of a new cluster in bytes: a quarter of the memory, from 1 MiB up to the standard quota.
 #[must_use]
 pub fn quota(available: Option<u64>) -> u64 {
     let usual = Settings::default().quota_bytes;
     available.map_or(usual, |bytes| (bytes / BYTES_A_LIVE_BYTE / MIB * MIB).clamp(MIB, usual))
 }
 
-/// Whether a node with this memory can hold as much as the quota lets in.
+/// Whether a node with this much memory can hold a full quota. True if the memory is unknown.
 #[must_use]
 pub fn fits(quota: u64, available: Option<u64>) -> bool {
     available.is_none_or(|bytes| quota.saturating_mul(BYTES_A_LIVE_BYTE) <= bytes)
 }
 
-/// Large answers on their way, if nobody says how much they may take.
+/// The default of `--max-unsent`: a sixteenth of the memory, from 16 MiB to 256 MiB.
 #[must_use]
 pub fn unsent(available: Option<u64>) -> ByteSize {
     ByteSize(available.map_or(256 * MIB, |bytes| (bytes / 16).clamp(16 * MIB, 256 * MIB)))
 }
 
-/// What the files of Linux say, each read by `read`.
+/// The lowest of the machine's memory and the cgroup limits, from the Linux files that `read` returns.
 fn limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| bytes_of(&text, "MemTotal:"));
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
@@ -66,10 +67,10 @@ fn limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             }
             _ => return Vec::new(),
         };
-        // In a container the path may be that of the host, and the group itself stands at the root.
+        // In a container the path may be the host's, while the container's own cgroup is mounted at the root.
         let group = Path::new(parts.next().unwrap_or_default().trim_start_matches('/'));
         let around = group.ancestors().map(|group| Path::new(root).join(group).join(file));
-        // `max` is no number, and no limit.
+        // `max` means no limit, and is skipped because it does not parse.
         around.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).collect()
     });
     limits.chain(machine).min()

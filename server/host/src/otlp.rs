@@ -1,6 +1,6 @@
-//! Spans on their way to a collector: the messages of OTLP as far as they are used here, and the queue they wait in.
+//! Encodes the OTLP messages that trace export needs, and queues spans for the collector.
 //!
-//! Numbers of fields are those of `opentelemetry/proto/trace/v1/trace.proto` and the files that it imports (ADR 0026).
+//! Field numbers come from `opentelemetry/proto/trace/v1/trace.proto` and the files that it imports (ADR 0026).
 
 mod protobuf;
 mod queue;
@@ -8,16 +8,16 @@ mod queue;
 use protobuf::{Field, Message};
 pub use queue::{Batch, Queue};
 
-/// One span. Times are nanoseconds of the Unix epoch.
+/// One span. Times are nanoseconds since the Unix epoch.
 pub struct Span<'a> {
     pub trace_id: [u8; 16],
     pub id: [u8; 8],
     pub parent: Option<[u8; 8]>,
-    /// Those of W3C Trace Context.
+    /// The W3C Trace Context flags.
     pub flags: u8,
     pub state: &'a str,
     pub name: &'a str,
-    /// It is the answer to a call, so its parent is in another process. Otherwise it is a part of one.
+    /// True for the span of a whole request, whose parent is in another process. False for an internal span within it.
     pub is_server: bool,
     pub start: u64,
     pub end: u64,
@@ -25,7 +25,7 @@ pub struct Span<'a> {
     pub has_failed: bool,
 }
 
-/// Of an attribute.
+/// The value of an attribute.
 #[derive(Clone, Copy)]
 pub enum Value<'a> {
     Text(&'a str),
@@ -79,7 +79,7 @@ fn attribute(pair: &mut Message<'_>, name: &str, value: Value<'_>) {
     });
 }
 
-/// An `ExportTraceServiceRequest` of spans that were [written](Span::write), and the attributes of who has made them.
+/// Encodes an `ExportTraceServiceRequest` from resource attributes and [encoded](Span::write) spans.
 #[must_use]
 pub fn request(resource: &[(String, String)], spans: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(spans.len() + 512);
@@ -100,7 +100,7 @@ pub fn request(resource: &[(String, String)], spans: &[u8]) -> Vec<u8> {
     out
 }
 
-/// How many spans an `ExportTraceServiceResponse` rejects, and why; `None` if it has taken all.
+/// The number of spans that an `ExportTraceServiceResponse` rejects, and the reason. `None` if it accepts all of them.
 #[must_use]
 pub fn rejected(response: &[u8]) -> Option<(u64, String)> {
     let Field::Bytes(partial) = protobuf::field(response, 1)? else { return None };

@@ -1,4 +1,5 @@
-//! A line for the log about something that lasts: said at once when it is new, then every ten seconds.
+//! Rate-limits the log line for a persistent condition: it is logged immediately when it changes, then every ten
+//! seconds.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -11,7 +12,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 pub struct Reminder(Mutex<Option<(String, Instant)>>);
 
 impl Reminder {
-    /// Whether to say this now.
+    /// Whether this message should be logged now.
     pub fn is_due(&self, words: &str) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = last.as_ref().is_none_or(|(said, at)| said != words || at.elapsed() >= PAUSE);

@@ -1,6 +1,6 @@
-//! Log lines: pretty for people, JSON for machines; on standard error.
+//! Sets up logging to standard error, as readable text or as JSON.
 //!
-//! No thread of a node writes there itself: see [`unwritten`].
+//! Threads that log never write to standard error themselves. They append to the [`buffer`], which one thread drains.
 
 pub(crate) mod filter;
 pub mod line;
@@ -18,15 +18,15 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::config::{Config, ConfigError, LogFormat, Origin};
 use unwritten::Unwritten;
 
-/// How long a process that ends waits for somebody to read its last lines.
+/// How long an exiting process waits for its last log lines to be written.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 static LINES: Unwritten = Unwritten::new();
 
-/// Begin to log as configured. A second call in one process changes nothing.
+/// Starts logging as configured. A second call in the same process has no effect.
 ///
 /// # Errors
-/// A filter that is none.
+/// The log filter is invalid.
 pub fn start(config: &Config) -> Result<(), ConfigError> {
     write_lines(config.log_format);
     let filter = filter::build(&config.log_level).map_err(ConfigError::Contradiction)?;
@@ -37,7 +37,7 @@ pub fn start(config: &Config) -> Result<(), ConfigError> {
         LogFormat::Json => registry.with(layer.json()).try_init(),
     };
     if started.is_err() {
-        tracing::debug!("a subscriber is already there");
+        tracing::debug!("a tracing subscriber is already installed");
     }
     for warning in config.warnings() {
         tracing::warn!("{warning}");
@@ -50,20 +50,20 @@ pub fn start(config: &Config) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Say the reason of the end behind everything that was logged, and give all of it the time to be read.
+/// Writes a fatal error after all earlier log lines, and waits up to one second for them to be written.
 pub fn last_words(format: LogFormat, reason: &str) {
     write_lines(format);
     LINES.put((line::error(format, reason) + "\n").as_bytes());
     LINES.finish(LAST_WORDS);
 }
 
-/// Lines that nobody read in time.
+/// The number of log lines that were dropped because standard error was not read fast enough.
 #[must_use]
 pub fn dropped() -> u64 {
     LINES.dropped()
 }
 
-/// Gives the lines before it the time to be read, however the scope is left.
+/// A guard that waits up to one second for buffered log lines when it is dropped.
 pub struct Written;
 
 impl Drop for Written {
@@ -72,20 +72,21 @@ impl Drop for Written {
     }
 }
 
-/// Start the one thread that writes, once. From then on panics are lines like all others.
+/// Starts the writer thread, once per process. From then on, panic messages go through the same buffer.
 fn write_lines(format: LogFormat) {
     static STARTED: Once = Once::new();
-    let tell = |lines| tracing::warn!(lines, "log lines were dropped here: nobody read them in time");
+    let tell =
+        |lines| tracing::warn!(lines, "log lines were dropped here: standard error was not read fast enough");
     STARTED.call_once(|| {
         std::thread::Builder::new()
             .name("log".to_owned())
             .spawn(move || LINES.write_to(std::io::stderr(), tell))
-            .expect("a process that begins can have a thread");
+            .expect("cannot start the log writer thread");
         std::panic::set_hook(Box::new(move |panic| LINES.put(told(format, panic).as_bytes())));
     });
 }
 
-/// What the standard library says of a panic.
+/// Formats a panic like the standard library's hook.
 fn told(format: LogFormat, panic: &PanicHookInfo<'_>) -> String {
     let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
     let text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
@@ -97,7 +98,7 @@ fn told(format: LogFormat, panic: &PanicHookInfo<'_>) -> String {
     }
 }
 
-/// One line, which arrives in one piece.
+/// Appends to the log buffer. Each `write` must be one complete line.
 struct Line;
 
 impl Write for Line {

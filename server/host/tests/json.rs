@@ -1,4 +1,5 @@
-//! Panics and dropped lines in a log of JSON. The process that logs is this test once more.
+//! Checks that panics and dropped-line warnings are valid JSON in a JSON log. The test runs itself as the logging
+//! process.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -19,7 +20,7 @@ fn log() {
         tracing::info!("{}", "nobody reads this ".repeat(100));
     }
     println!("{FLOODED}");
-    // Until the other has read enough.
+    // Wait until the parent has read enough.
     let _ = std::io::stdin().read_line(&mut String::new());
 }
 

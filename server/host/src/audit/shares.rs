@@ -1,8 +1,8 @@
 //! Fair shares of the audit log for rejected requests, so that one client in a retry loop cannot hide the others.
 //!
-//! A source is a principal at one address. In each second, its first rejection always gets a line. Further ones get lines
-//! up to [`SHARE`], while [`SHARED_LINES`] last. The rest is folded: counted, and written as one line per distinct request
-//! when the second is over.
+//! A source is a principal at one address. In each second, its first rejection always gets a line. Further ones get
+//! lines up to [`SHARE`], while [`SHARED_LINES`] last. The rest is folded: counted, and written as one line per
+//! distinct request when the second is over.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use super::{Entry, short};
 
 /// Rejections of one source that get a line of their own, per second.
 pub const SHARE: u32 = 10;
-/// Sources per second. Rejections of further sources are left out.
+/// Maximum number of sources per second. Rejections from further sources are dropped.
 pub const SOURCES: usize = 200;
 /// Lines per second for all sources together, in addition to the first line and the first count of each.
 const SHARED_LINES: u32 = 100;
@@ -67,7 +67,7 @@ impl Folded {
 }
 
 impl Shares {
-    /// Begin another second, if `time` is in one. Returns the counts of the previous second.
+    /// Starts a new second if `time` falls in one, and then returns the counts of the previous second.
     pub fn advance(&mut self, time: Instant) -> Vec<Folded> {
         let second = time.unix_ms() / 1000;
         // Requests of two threads may arrive out of order.

@@ -1,4 +1,4 @@
-//! The configuration file: TOML without sections, whatever program saved it.
+//! Reads the configuration file: TOML without sections, tolerating the encodings and line endings of any editor.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,9 +6,9 @@ use std::path::Path;
 use super::layers::short;
 use super::{ConfigError, SETTINGS};
 
-const KINDS: &str = "a setting is a text, a number or a list of texts";
+const KINDS: &str = "a setting must be a string, a number, a boolean or a list of strings";
 
-/// Its keys as names of settings, with their values as text; a list becomes a comma-separated text.
+/// Returns the file's values as text, by setting name. A list becomes comma-separated text.
 pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
     let bytes = std::fs::read(path)
         .map_err(|error| ConfigError::Unreadable { path: path.to_owned(), reason: error.to_string() })?;
@@ -19,14 +19,16 @@ fn values(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
     let text = coracle_api::text::decode(bytes).map_err(|error| error.to_string())?;
     let text = if text.contains('\n') { text } else { text.replace('\r', "\n").into() };
     let table: toml::Table =
-        text.parse().map_err(|error| format!("its lines are such as quota = \"2GiB\". {error}"))?;
+        text.parse().map_err(|error| format!("expected TOML lines such as quota = \"2GiB\". {error}"))?;
     let mut values = BTreeMap::new();
     for (key, value) in table {
         let name = key.replace('-', "_");
         let is_single = SETTINGS.iter().any(|setting| setting.name == name && !setting.is_list());
         let text = match &value {
-            toml::Value::Table(_) => Err("there are no sections, all settings stand at the top"),
-            toml::Value::Array(items) if is_single && items.len() > 1 => Err("one value, not a list"),
+            toml::Value::Table(_) => Err("the file has no sections; put all settings at the top level"),
+            toml::Value::Array(items) if is_single && items.len() > 1 => {
+                Err("expected one value, not a list")
+            }
             toml::Value::Float(_) | toml::Value::Datetime(_) => as_written(&text, &key).ok_or(KINDS),
             _ => plain(&value).ok_or(KINDS),
         };

@@ -1,6 +1,7 @@
-//! Settings that a data directory was made with to the letter, quotes, line ends and semicolons included.
+//! Keeps the settings of data directories that earlier versions created with stray quotes, newlines or semicolons.
 //!
-//! Earlier versions took them so. For that directory they keep their meaning: it opens with the line that made it.
+//! Those versions took such values literally. For such a directory they keep that meaning, so it still opens with the
+//! command line that created it.
 
 use std::path::PathBuf;
 
@@ -10,13 +11,13 @@ use super::layers::{Layers, bare};
 use super::text::Text;
 use super::{Founder, Founders, paths};
 
-/// The data directory that the settings name, if a node has been there.
+/// The identity in the configured data directory, if a node has already used that directory.
 #[derive(Default)]
 pub struct Former(Option<Identity>);
 
 impl Former {
     pub fn of(layers: &Layers) -> Self {
-        // What is wrong with the directory is said when the node opens it.
+        // Errors in the directory are reported later, when the node opens it.
         Self(layers.read("data", PathBuf::read).ok().and_then(|data| Identity::read(&data).ok()?))
     }
 
@@ -24,13 +25,16 @@ impl Former {
         let own = self.0.as_ref().and_then(|home| home.members.iter().find(|(id, _)| *id == home.node));
         match (own, bare(text)) {
             (Some((_, own)), name) if bare(&own.name) == name => Ok(own.name.clone()),
-            (_, name) if name.starts_with("--") => Err("a flag stands where the name should be".to_owned()),
-            (_, name) if name.contains(char::is_control) => Err("a name has no tab or line end".to_owned()),
+            (_, name) if name.starts_with("--") => Err("expected a name, found a flag".to_owned()),
+            (_, name) if name.contains(char::is_control) => {
+                Err("a name must not contain a tab, newline or other control character".to_owned())
+            }
             (_, name) => Ok(name.to_owned()),
         }
     }
 
-    /// Also when the line end or the quotes have been taken away since.
+    /// The cluster token as spelled at bootstrap, even if its newline or quotes have since been removed from the
+    /// setting.
     pub fn token(&self, text: &str) -> String {
         let token = bare(text);
         let ended = ["\n", "\r\n", "\r"].map(|end| format!("{token}{end}"));
@@ -44,7 +48,7 @@ impl Former {
         Founders::read(text).or_else(|reason| {
             let listed = Founders::unchecked(text);
             let made = |home: &Identity| {
-                // The node's own address may be that of --advertise-peer.
+                // This node's recorded address may have come from --advertise-peer.
                 let is_member = |it: &Founder| {
                     home.members
                         .iter()
@@ -57,7 +61,7 @@ impl Former {
     }
 }
 
-/// About settings that were taken, and only because of what is on the disk.
+/// Warnings about settings that were accepted only because of what is already on disk.
 pub fn warnings(layers: &Layers) -> Vec<String> {
     let mut warnings = Vec::new();
     if let Ok(data) = layers.read("data", PathBuf::read)
@@ -65,11 +69,13 @@ pub fn warnings(layers: &Layers) -> Vec<String> {
     {
         let data = std::path::absolute(&data).unwrap_or(data);
         let data = data.to_string_lossy();
-        warnings.push(format!("--data is taken to the letter, because that folder exists path={data:?}"));
+        warnings.push(format!(
+            "--data is used literally, because a directory with exactly that name exists path={data:?}"
+        ));
     }
     if let Err(error) = layers.read("initial_cluster", Founders::read) {
         warnings.push(format!(
-            "this node starts because its data directory was made with this list, but finds no members by it; they can come with --join: {error}"
+            "--initial-cluster is invalid and is accepted only because the data directory was created with it. The node cannot find other members from this list; add them with --join: {error}"
         ));
     }
     warnings

@@ -1,21 +1,21 @@
-//! The list of `--initial-cluster`. It has one spelling, because all founders must say the same.
+//! Parses `--initial-cluster`. Only one spelling is accepted, because all initial members must use the same list.
 
 use super::places;
 use super::text::Text;
 
-/// One founding member: its name and `host:port` for peers.
+/// An initial member: its name and its peer address (`host:port`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Founder {
     pub name: String,
     pub peer: String,
 }
 
-/// The founding members of a cluster; empty for a cluster of one.
+/// The initial members of a cluster. Empty for a single-node cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Founders(pub Vec<Founder>);
 
 impl Founders {
-    /// Cut at commas and at the first `=` of each item, whatever stands between.
+    /// Splits at commas and at the first `=` of each item, without validating the parts.
     pub(super) fn unchecked(text: &str) -> Self {
         let founder = |item: &str| {
             let (name, peer) = item.split_once('=').unwrap_or((item, ""));
@@ -29,7 +29,7 @@ impl Founders {
             let item = if peer.is_empty() { name.clone() } else { format!("{name}={peer}") };
             let is_name = !name.is_empty() && name.trim() == name && !name.contains(char::is_control);
             if !is_name || places::peer(peer).is_err() {
-                return Err(format!("not NAME=HOST:PORT, such as n1=10.0.0.1:7071: {item}"));
+                return Err(format!("expected NAME=HOST:PORT, such as n1=10.0.0.1:7071: {item}"));
             }
             if self.0[..index].iter().any(|other| other.name == *name || other.peer == *peer) {
                 return Err(format!("listed twice: {item}"));
@@ -43,7 +43,7 @@ impl Text for Founders {
     fn parse(text: &str) -> Result<Self, String> {
         Self::unchecked(text).checked().map_err(|reason| match Self::unchecked(&respelt(text)).checked() {
             Ok(meant) if !meant.0.is_empty() => {
-                format!("members are NAME=HOST:PORT with commas between: write {}", meant.show())
+                format!("expected a comma-separated list of NAME=HOST:PORT: write {}", meant.show())
             }
             _ => reason,
         })
@@ -55,7 +55,7 @@ impl Text for Founders {
     }
 }
 
-/// The list of another program, as it is written here.
+/// Converts a list in another program's syntax to Coracle's, as a suggestion for the error message.
 fn respelt(text: &str) -> String {
     let text = text.split('=').map(str::trim).collect::<Vec<_>>().join("=");
     let text =

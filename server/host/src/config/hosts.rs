@@ -1,16 +1,16 @@
-//! Names by which clients may ask for a node. What no `Host` header could match is refused.
+//! Parses the host name patterns of `--allowed-host`. A pattern that no `Host` header could match is rejected.
 
 use std::net::IpAddr;
 use std::str::FromStr;
 
 use super::text::Text;
 
-/// `coracle.example`, `*.svc.local` for all names below that one, or `*`. Case, a port and a final dot do not count.
+/// `coracle.example`, `*.svc.local` for all subdomains, or `*`. Case, a port and a trailing dot are ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostPattern(String);
 
 impl HostPattern {
-    /// Whether it stands for this `host` or `host:port`.
+    /// Whether the pattern matches a `host` or `host:port`.
     #[must_use]
     pub fn matches(&self, authority: &str) -> bool {
         let host = host_of(authority).to_ascii_lowercase();
@@ -18,7 +18,7 @@ impl HostPattern {
     }
 }
 
-/// `[::1]:7070` → `::1`, `a.b.:7070` → `a.b`
+/// Strips the port, brackets and a trailing dot: `[::1]:7070` becomes `::1`, and `a.b.:7070` becomes `a.b`.
 #[must_use]
 pub fn host_of(authority: &str) -> &str {
     let host = match authority.rsplit_once(':') {
@@ -37,7 +37,7 @@ impl FromStr for HostPattern {
         let is_label = |label: &str| {
             !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
         };
-        // `HOST:*` says what holds anyway.
+        // `HOST:*` is accepted, because the port is ignored anyway.
         let host = if is_address(text) { text } else { host_of(text.trim_end_matches(":*")) };
         let name = host.strip_prefix("*.").unwrap_or(host);
         if host == "*" || is_address(host) || name.split('.').all(is_label) {
@@ -46,19 +46,19 @@ impl FromStr for HostPattern {
         let within_url = text.rsplit("://").next().and_then(|rest| rest.split('/').next());
         let within_url = host_of(within_url.unwrap_or_default());
         let advice = if text.contains([' ', '\t', '\n', ';']) {
-            "put commas between names".to_owned()
+            "separate names with commas".to_owned()
         } else if is_address(&within_url.replace('*', "0")) {
-            "it takes names, and all addresses are allowed anyway".to_owned()
+            "list only host names; all IP addresses are always allowed".to_owned()
         } else if text.contains('/') {
             format!("write the name alone, {within_url}")
         } else if host.starts_with('.') {
-            format!("for all names below it write *{host}")
+            format!("to match all of its subdomains, write *{host}")
         } else if !text.is_ascii() {
-            "write it in ASCII as clients send it, with xn--".to_owned()
+            "write it in Punycode (xn--), as clients send it".to_owned()
         } else {
             "write a name such as coracle.example, a pattern such as *.svc.local, or *".to_owned()
         };
-        Err(format!("{text:?} can match no host: {advice}"))
+        Err(format!("{text:?} cannot match any host: {advice}"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The text of each setting as it was given, and where: a flag wins over a variable, that over the file.
+//! Merges the raw text of each setting and records its origin. A flag overrides a variable, which overrides the file.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -8,11 +8,11 @@ use super::{ConfigError, Origin, SETTINGS, file, misspelt, paths};
 
 const FILE_VARIABLE: &str = "CORACLE_CONFIG";
 
-/// What `--etcd-history` stands for: the age is the longest there is.
+/// The settings that `--etcd-history` implies. The age is the longest possible duration.
 const ETCD_HISTORY: [(&str, &str); 3] =
     [("history_age", "876000h"), ("history_count", "4294967295"), ("history_bytes", "512MiB")];
 
-/// What somebody gave for one setting.
+/// The unparsed value of one setting, and its origin.
 #[derive(Clone)]
 pub struct Given {
     pub text: OsString,
@@ -40,7 +40,7 @@ impl Layers {
         errors.into_iter().next().map_or(Ok(layers), Err)
     }
 
-    /// All that can be taken, and why the rest cannot.
+    /// Merges everything that is valid, and returns the errors for the rest.
     pub fn gather(
         flags: Vec<(String, String)>,
         variables: Vec<(OsString, OsString)>,
@@ -76,7 +76,8 @@ impl Layers {
         let path = paths::path(path.clone()).map_err(|reason| ConfigError::Unreadable { path, reason })?;
         let values = file::read(&path)?;
         if values.is_empty() {
-            self.warnings.push(format!("the configuration file sets nothing path={}", path.display()));
+            self.warnings
+                .push(format!("the configuration file contains no settings path={}", path.display()));
         }
         let mut laid = Ok(());
         for (name, text) in values {
@@ -94,10 +95,11 @@ impl Layers {
     }
 
     pub fn of(&self, name: &str) -> &Given {
-        &self.given[SETTINGS.iter().position(|setting| setting.name == name).expect("a name of the table")]
+        &self.given
+            [SETTINGS.iter().position(|setting| setting.name == name).expect("the name is in SETTINGS")]
     }
 
-    /// The value of a setting; a refusal names the setting, its text and its origin.
+    /// Parses a setting. An error names the setting, its text and its origin.
     pub fn read<T>(
         &self,
         name: &'static str,
@@ -112,15 +114,15 @@ impl Layers {
     }
 }
 
-/// A value without what files put around it: space, a line end, a byte-order mark, and the quotes that a shell removes
-/// and `docker --env-file` does not.
+/// Strips what files tend to add around a value: whitespace, a newline, a byte-order mark, and quotes, which a shell
+/// removes but `docker --env-file` does not.
 pub fn bare(text: &str) -> &str {
     let text = text.trim_start_matches('\u{feff}').trim();
     let within = |quote| text.strip_prefix(quote)?.strip_suffix(quote).filter(|rest| !rest.contains(quote));
     ['"', '\''].into_iter().find_map(within).map_or(text, str::trim)
 }
 
-/// As much of a text as a message repeats.
+/// Truncates text to 600 characters for an error message.
 pub fn short(text: &str) -> String {
     match text.char_indices().nth(600) {
         Some((end, _)) => format!("{}…", &text[..end]),

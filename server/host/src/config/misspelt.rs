@@ -1,12 +1,12 @@
-//! Names that are no setting, and the setting that may be meant.
+//! Suggests the closest setting for an unknown file key or environment variable.
 //!
-//! A variable is never refused: orchestrators add their own.
+//! An unknown variable is never an error, because orchestrators add their own.
 
 use std::ffi::OsStr;
 
 use super::SETTINGS;
 
-/// The variables that the command line reads, or sets for what it runs; with `_` at the end, all that begin so.
+/// Variables that the command line reads, or sets for its child processes. A trailing `_` marks a prefix.
 const OF_COMMANDS: &str = "URL TIMEOUT TOKEN TOKEN_ USER PASSWORD_ CACERT CERT KEY EDITOR BIN QUEUE RECEIPT DELIVERIES \
                            KV_ LOCK_ SEMAPHORE_ ELECTION_ SERVICE_ MESSAGE_";
 
@@ -24,16 +24,18 @@ fn nearest(name: &str, names: impl Iterator<Item = &'static str>) -> Option<&'st
 }
 
 fn advice(nearest: Option<String>) -> String {
-    nearest.map_or("`coracle serve --help` lists them".to_owned(), |name| format!("the nearest is {name}"))
+    nearest.map_or("`coracle serve --help` lists all settings".to_owned(), |name| {
+        format!("the closest match is {name}")
+    })
 }
 
-/// What to say about an unknown key of the file.
+/// The advice for an unknown key in the file.
 pub fn key(name: &str) -> String {
     let name = name.strip_prefix("CORACLE_").unwrap_or(name);
     advice(nearest(name, SETTINGS.iter().map(|setting| setting.name)).map(str::to_owned))
 }
 
-/// The warning about a variable that is no setting, if it seems meant as one.
+/// The warning for an unknown variable, if it looks like a misspelled setting.
 pub fn variable(name: &str, value: &OsStr) -> Option<String> {
     let upper = name.to_uppercase();
     let (program, rest) = upper.split_once(['_', '-'])?;
@@ -46,6 +48,6 @@ pub fn variable(name: &str, value: &OsStr) -> Option<String> {
     (is_ours && !is_of_commands && !is_link).then(|| {
         let nearest = nearest(rest, SETTINGS.iter().map(|setting| setting.name).chain(["config"]));
         let advice = advice(nearest.map(|name| format!("CORACLE_{}", name.to_uppercase())));
-        format!("the variable {} is no setting and is ignored: {advice}", name.escape_debug())
+        format!("the variable {} is not a setting and is ignored: {advice}", name.escape_debug())
     })
 }

@@ -1,4 +1,4 @@
-//! Settings for the export of spans, written as the variables `OTEL_…` of other programs are.
+//! Parses the settings for trace export, in the syntax of the standard `OTEL_…` variables.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ const PATH: &str = "/v1/traces";
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pairs(pub Vec<(String, String)>);
 
-/// The same for headers. Their values are secrets, and never shown.
+/// HTTP headers in the same syntax. Their values are secrets and are never displayed.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Headers(pub Pairs);
 
@@ -24,7 +24,7 @@ impl Text for Pairs {
         let pair = |item: &String| {
             let pair = item.split_once('=').filter(|(name, _)| !name.trim().is_empty());
             let (name, value) =
-                pair.ok_or("not NAME=VALUE with commas between; a comma in a value is %2C")?;
+                pair.ok_or("expected a comma-separated list of NAME=VALUE; write a comma in a value as %2C")?;
             let value = percent_decode_str(value.trim()).decode_utf8().map_err(|_| "a value is not UTF-8")?;
             Ok((name.trim().to_owned(), value.into_owned()))
         };
@@ -44,7 +44,10 @@ impl Text for Headers {
         let pairs = Pairs::parse(text)?;
         for (name, value) in &pairs.0 {
             if !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
-                return Err("not NAME=VALUE: the name of a header has letters, digits, -, _ and .".to_owned());
+                return Err(
+                    "expected NAME=VALUE, where the header name contains only letters, digits, -, _ and ."
+                        .to_owned(),
+                );
             }
             if value.contains(char::is_control) {
                 return Err(format!("the value of {name} has a line break or a control character"));
@@ -74,12 +77,12 @@ impl Text for Ratio {
     }
 }
 
-/// Where spans are posted, from that or from the base URL of the collector.
+/// The URL to post spans to. `text` is that URL or the collector's base URL.
 pub fn url(_: &Former, text: &str) -> Result<Option<String>, String> {
     let Some(url) = Option::<String>::read(text)? else { return Ok(None) };
     if !url.contains("://") || places::url(&url).is_err() {
         return Err(
-            "not the URL of a collector's port for OTLP over HTTP, such as http://localhost:4318".to_owned()
+            "expected the URL of a collector's OTLP/HTTP port, such as http://localhost:4318".to_owned()
         );
     }
     let url = url.trim_end_matches('/');

@@ -1,4 +1,4 @@
-//! Paths that no shell has read: in files, in units of systemd, behind `--flag=`.
+//! Normalizes paths that no shell has expanded, such as those in files, in systemd units, or after `--flag=`.
 
 use std::path::PathBuf;
 
@@ -6,12 +6,12 @@ use super::layers::bare;
 
 const QUOTES: [char; 7] = ['"', '\'', '“', '”', '„', '‘', '’'];
 
-/// The path that is meant: without quotes and space around it, and with the home directory for `~`.
+/// Strips surrounding quotes and whitespace, and expands `~` to the home directory.
 ///
-/// What exists as it is written is taken so, for there may be data in a folder called `~`.
+/// A path that exists as written is used unchanged, because there may be data in a directory named `~`.
 ///
 /// # Errors
-/// It is empty, or holds what only a shell understands.
+/// The path is empty, or contains syntax that only a shell understands.
 pub fn path(written: PathBuf) -> Result<PathBuf, String> {
     match written.to_str() {
         Some(text) if !written.exists() => meant(text),
@@ -22,20 +22,20 @@ pub fn path(written: PathBuf) -> Result<PathBuf, String> {
 pub(super) fn meant(text: &str) -> Result<PathBuf, String> {
     let text = bare(text);
     let wrong = if text.is_empty() {
-        "empty"
+        "the path is empty"
     } else if text.starts_with(QUOTES) || text.ends_with(QUOTES) {
         "write the path without quotes"
     } else if text.starts_with('$') || ["${", "$(", "/$"].iter().any(|variable| text.contains(variable)) {
-        "variables are not replaced here: write the path itself, or ~ for the home directory"
+        "variables are not expanded here: write the full path, or ~ for the home directory"
     } else if text.contains(" # ") || text.contains(char::is_control) {
-        "write the path alone, without a comment, tab or further line"
+        "write only the path, without a comment, tab or second line"
     } else if text.starts_with("--") {
-        "a flag stands where the path should be"
+        "expected a path, found a flag"
     } else if let Some(rest) = text.strip_prefix('~') {
         let is_own = rest.is_empty() || rest.starts_with('/');
         match std::env::home_dir().filter(|home| is_own && home.is_absolute()) {
             Some(home) => return Ok(home.join(rest.trim_start_matches('/'))),
-            None => "that home directory is not known: write the whole path",
+            None => "cannot determine that home directory: write the full path",
         }
     } else {
         return Ok(text.into());

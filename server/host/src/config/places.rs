@@ -1,8 +1,8 @@
-//! Addresses in settings: where a node listens, `HOST:PORT` of a peer, the URL of a node.
+//! Parses the addresses in settings: listen addresses, peer addresses (`HOST:PORT`) and node URLs.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
-/// An address to listen on. A port alone stays on this machine; `:PORT` is all addresses, as for programs in Go.
+/// Parses a listen address. `PORT` alone means loopback, and `:PORT` means all interfaces, as in Go programs.
 pub fn listen(text: &str) -> Result<SocketAddr, String> {
     if let Ok(address) = text.parse() {
         return Ok(address);
@@ -13,10 +13,11 @@ pub fn listen(text: &str) -> Result<SocketAddr, String> {
     let port: u16 = port.parse().map_err(|_| wrong)?;
     match host {
         "" => Ok((Ipv4Addr::UNSPECIFIED, port).into()),
-        "*" => Err(format!("all addresses are written 0.0.0.0:{port} or [::]:{port}")),
+        "*" => Err(format!("to listen on all interfaces, write 0.0.0.0:{port} or [::]:{port}")),
         _ if host.eq_ignore_ascii_case("localhost") => Ok((Ipv4Addr::LOCALHOST, port).into()),
         _ if is_name(host) => {
-            let unknown = || format!("no address is found for {host}; 0.0.0.0:{port} is all of this machine");
+            let unknown =
+                || format!("cannot resolve {host}; to listen on all interfaces, write 0.0.0.0:{port}");
             let found = (host, port).to_socket_addrs().map_err(|_| unknown())?;
             found.min_by_key(SocketAddr::is_ipv6).ok_or_else(unknown)
         }
@@ -24,16 +25,16 @@ pub fn listen(text: &str) -> Result<SocketAddr, String> {
     }
 }
 
-/// Whether listening at one takes the other.
+/// Whether listening on both addresses would conflict.
 pub fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     let is_all = |address: SocketAddr| address.ip().is_unspecified();
     one.port() != 0 && one.port() == other.port() && (one.ip() == other.ip() || is_all(one) || is_all(other))
 }
 
-/// Check `HOST:PORT`. It is never rewritten: the id of a cluster is made of these texts.
+/// Validates `HOST:PORT`. It is never normalized, because the cluster ID is derived from this text.
 pub fn peer(text: &str) -> Result<(), String> {
     without_scheme(text)?;
-    if has_port(text) { Ok(()) } else { Err("not HOST:PORT, such as 10.0.0.1:7071".to_owned()) }
+    if has_port(text) { Ok(()) } else { Err("expected HOST:PORT, such as 10.0.0.1:7071".to_owned()) }
 }
 
 /// Check the URL of a node, with or without its scheme.
@@ -41,24 +42,24 @@ pub fn url(text: &str) -> Result<(), String> {
     let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
     let authority = rest.split('/').next().unwrap_or_default();
     let wrong = if !["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known)) {
-        "a URL begins with http:// or https://"
+        "a URL must begin with http:// or https://"
     } else if rest.contains([';', ',', '?', '#'])
         || rest.contains(char::is_whitespace)
         || !(has_port(authority) || is_host(authority))
     {
-        "not a URL such as http://10.0.0.1:7070"
+        "expected a URL such as http://10.0.0.1:7070"
     } else {
         return Ok(());
     };
     Err(wrong.to_owned())
 }
 
-/// Check the URL that clients put the paths of the API behind.
+/// Validates a base URL, to which clients append API paths.
 pub fn base_url(text: &str) -> Result<(), String> {
     url(text)?;
     match text.split_once("://") {
         None if !has_port(text.trim_end_matches('/')) => {
-            Err("write scheme and port, such as http://10.0.0.1:7070".to_owned())
+            Err("include the scheme and port, such as http://10.0.0.1:7070".to_owned())
         }
         Some((_, rest)) if rest.trim_end_matches('/').ends_with("/v1") => {
             Err("write it without /v1, which clients add".to_owned())
@@ -69,7 +70,9 @@ pub fn base_url(text: &str) -> Result<(), String> {
 
 fn without_scheme(text: &str) -> Result<(), String> {
     match text.split_once("://") {
-        Some((_, rest)) => Err(format!("an address has no scheme: write {}", rest.trim_end_matches('/'))),
+        Some((_, rest)) => {
+            Err(format!("expected an address without a scheme: write {}", rest.trim_end_matches('/')))
+        }
         None => Ok(()),
     }
 }
@@ -84,7 +87,7 @@ fn is_host(host: &str) -> bool {
     is_name(host) || host.parse::<Ipv4Addr>().is_ok() || without_zone.parse::<Ipv6Addr>().is_ok()
 }
 
-/// Digits alone are no name: a resolver makes 0.0.27.158 of `7070`.
+/// Whether `host` is a host name. Digits alone are not, because a resolver would turn `7070` into 0.0.27.158.
 fn is_name(host: &str) -> bool {
     let is_label =
         |label: &str| !label.is_empty() && label.chars().all(|c| c.is_alphanumeric() || "-_".contains(c));

@@ -1,4 +1,4 @@
-//! What single settings must be beyond their type, and settings that are taken but hardly do what is meant.
+//! Validates individual settings beyond their type, and warns about accepted settings that are probably mistakes.
 
 use coracle_api::{ByteSize, Span};
 
@@ -7,20 +7,22 @@ use super::text::Text;
 use super::{Config, places};
 use crate::telemetry::filter;
 
-/// Elsewhere 0 often means no limit.
+/// Rejects 0, which in other programs often means "no limit".
 pub fn positive<T: Text + Default + PartialEq>(_: &Former, text: &str) -> Result<T, String> {
-    let zero = "0 would allow nothing: give more, or leave it out for the default";
+    let zero = "must be greater than 0, which does not mean unlimited; omit the setting for the default";
     Some(T::read(text)?).filter(|value| *value != T::default()).ok_or_else(|| zero.to_owned())
 }
 
 pub fn period(_: &Former, text: &str) -> Result<Span, String> {
-    Some(Span::read(text)?).filter(|span| span.as_millis() >= 1000).ok_or_else(|| "at least 1s".to_owned())
+    Some(Span::read(text)?)
+        .filter(|span| span.as_millis() >= 1000)
+        .ok_or_else(|| "must be at least 1s".to_owned())
 }
 
 pub fn segment(_: &Former, text: &str) -> Result<Option<ByteSize>, String> {
     match Text::read(text)? {
         Some(ByteSize(bytes)) if !(8192..1 << 32).contains(&bytes) || !bytes.is_multiple_of(4096) => {
-            Err("a multiple of 4KiB, at least 8KiB and below 4GiB, such as 16MiB".to_owned())
+            Err("must be a multiple of 4KiB, at least 8KiB and below 4GiB, such as 16MiB".to_owned())
         }
         size => Ok(size),
     }
@@ -37,7 +39,7 @@ pub fn base_url(_: &Former, text: &str) -> Result<Option<String>, String> {
 pub fn urls(_: &Former, text: &str) -> Result<Vec<String>, String> {
     let urls = Vec::<String>::read(text)?;
     for url in &urls {
-        places::url(url).map_err(|reason| format!("{reason}; several have commas between"))?;
+        places::url(url).map_err(|reason| format!("{reason}; separate several URLs with commas"))?;
     }
     Ok(urls)
 }
@@ -51,11 +53,11 @@ pub fn warnings(config: &Config) -> Vec<String> {
     let mut warn = |is_so: bool, words: &str| warnings.extend(is_so.then(|| words.to_owned()));
     warn(
         config.is_given("cluster_token") && config.initial_cluster.0.len() < 2,
-        "--cluster-token does nothing without an --initial-cluster of several, and is no password",
+        "--cluster-token does nothing unless --initial-cluster lists several members, and it is not a password",
     );
     warn(
         config.tls_client_ca.is_some() && !config.is_given("tls_client_auth"),
-        "--tls-client-ca alone asks no client for a certificate: add --tls-client-auth required",
+        "--tls-client-ca alone does not request client certificates: add --tls-client-auth required",
     );
     warn(
         config.peer_allow_plain
@@ -66,7 +68,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
     );
     warn(
         config.cluster_token.is_empty(),
-        "--cluster-token is empty, which is another token than the default",
+        "--cluster-token is empty, which is not the same as the default token",
     );
     warn(
         config.snapshot_dir.is_none()
@@ -75,14 +77,14 @@ pub fn warnings(config: &Config) -> Vec<String> {
     );
     warn(
         config.snapshot_dir.as_ref().is_some_and(|dir| dir.starts_with(&config.data)),
-        "--snapshot-dir lies within --data: the backups are lost together with what they are for",
+        "--snapshot-dir is inside --data: if the data directory is lost, the backups are lost with it",
     );
     for (flag, told) in [("url", &config.advertise_url), ("peer", &config.advertise_peer)] {
         let address = told.as_deref().and_then(|told| told.rsplit("://").next()).unwrap_or_default();
         warn(
             address.starts_with("0.0.0.0") || address.starts_with("[::]"),
             &format!(
-                "no other machine reaches this one at {address}: leave --advertise-{flag} out, or name the machine"
+                "other machines cannot reach this node at {address}: omit --advertise-{flag}, or set it to this machine's name or address"
             ),
         );
     }
@@ -92,11 +94,11 @@ pub fn warnings(config: &Config) -> Vec<String> {
             .0
             .iter()
             .any(|founder| founder.peer.starts_with("0.0.0.0:") || founder.peer.starts_with("[::]:")),
-        "no other machine reaches a member at 0.0.0.0 or [::]: name its machine in --initial-cluster",
+        "other machines cannot reach a member at 0.0.0.0 or [::]: use its machine's name or address in --initial-cluster",
     );
     warn(
         config.quota.0 <= 8192,
-        "--quota leaves room for hardly anything: a number alone is bytes, write a unit as in 2GiB",
+        "--quota is too small to be useful: a number without a unit is bytes, so write a unit, as in 2GiB",
     );
     for (flag, is_zero) in [
         ("max-waiters", config.max_waiters == 0),
@@ -106,7 +108,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
         ("history-count", config.history_count == 0),
         ("history-bytes", config.history_bytes.0 == 0),
     ] {
-        warn(is_zero, &format!("--{flag} 0 means none; for no limit give a large value"));
+        warn(is_zero, &format!("--{flag} 0 means none, not unlimited; for no limit, use a large value"));
     }
     for name in ["sample", "headers", "resource", "ca"] {
         let is_idle = config.otlp.is_none() && config.is_given(&format!("otlp_{name}"));
@@ -114,7 +116,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
     }
     warn(
         config.otlp.as_ref().is_some_and(|url| url.contains(":4317/")),
-        "collectors speak gRPC at port 4317, and --otlp speaks HTTP: that is usually port 4318",
+        "port 4317 is usually a collector's gRPC port, but --otlp uses HTTP, which is usually on port 4318",
     );
     warnings.extend(filter::warnings(&config.log_level));
     warnings

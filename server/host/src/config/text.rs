@@ -1,4 +1,4 @@
-//! Values of settings as text, both ways.
+//! Parses and formats the values of settings.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,18 +10,18 @@ use coracle_api::{ByteSize, Span};
 use super::layers::bare;
 use super::{paths, places};
 
-/// One setting's type: read from text, written as text.
+/// The type of a setting, which can be parsed from text and formatted as text.
 pub(super) trait Text: Sized {
     fn parse(text: &str) -> Result<Self, String>;
     fn show(&self) -> String;
 
-    /// From the text as it was given.
+    /// Parses raw input, after stripping surrounding whitespace and quotes.
     fn read(text: &str) -> Result<Self, String> {
         Self::parse(bare(text))
     }
 }
 
-/// Client certificates on the client port.
+/// Whether the client port requires client certificates.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ClientAuth {
     #[default]
@@ -31,7 +31,7 @@ pub enum ClientAuth {
     Required,
 }
 
-/// Form of log lines.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LogFormat {
     #[default]
@@ -59,7 +59,7 @@ fn parsed<T: FromStr<Err: fmt::Display>>(text: &str) -> Result<T, String> {
 }
 
 fn count<T: FromStr>(text: &str) -> Result<T, String> {
-    text.replace('_', "").parse().map_err(|_| "not a whole number such as 10000".to_owned())
+    text.replace('_', "").parse().map_err(|_| "expected a whole number such as 10000".to_owned())
 }
 
 impl Text for bool {
@@ -67,7 +67,7 @@ impl Text for bool {
         match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "1" => Ok(true),
             "false" | "no" | "off" | "0" | "" => Ok(false),
-            _ => Err("true or false".to_owned()),
+            _ => Err("expected true or false".to_owned()),
         }
     }
     fn show(&self) -> String {
@@ -123,7 +123,7 @@ impl Text for ClientAuth {
             "none" => Ok(Self::None),
             "optional" => Ok(Self::Optional),
             "required" => Ok(Self::Required),
-            _ => Err("none, optional or required".to_owned()),
+            _ => Err("expected none, optional or required".to_owned()),
         }
     }
     fn show(&self) -> String {
@@ -146,7 +146,7 @@ impl Text for LogFormat {
         match text.to_ascii_lowercase().as_str() {
             "pretty" | "text" => Ok(Self::Pretty),
             "json" => Ok(Self::Json),
-            _ => Err("pretty or json".to_owned()),
+            _ => Err("expected pretty or json".to_owned()),
         }
     }
     fn show(&self) -> String {

@@ -1,4 +1,5 @@
-//! Validation of `--heartbeat-interval` and `--election-timeout`, and warnings about settings that are too short for them.
+//! Validation of `--heartbeat-interval` and `--election-timeout`, and warnings about settings that are too short for
+//! them.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,5 @@
-//! Spans that are not sent yet, in batches. Nobody waits for room: what does not fit is dropped and counted.
+//! A bounded queue of span batches for the exporter. Producers never wait: spans that do not fit are dropped and
+//! counted.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,18 +7,18 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-/// A batch is full with so many bytes; so many batches wait.
+/// Maximum size of a batch. The queue holds at most [`BATCHES`] of them.
 const BATCH_BYTES: usize = 512 * 1024;
 const BATCHES: usize = 16;
 
-/// Spans of one request to the collector.
+/// The encoded spans of one request to the collector.
 #[derive(Debug, Default)]
 pub struct Batch {
     pub bytes: Vec<u8>,
     pub spans: u64,
 }
 
-/// See the module.
+/// The batches that await export, with counters of sent and dropped spans.
 #[derive(Debug, Default)]
 pub struct Queue {
     batches: Mutex<VecDeque<Batch>>,
@@ -27,7 +28,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// The spans of one call: all of them, or none.
+    /// Adds the spans of one call. They are queued or dropped together.
     pub fn put(&self, call: Batch) {
         let mut batches = self.batches();
         let waiting = batches.len();
@@ -45,18 +46,18 @@ impl Queue {
         }
     }
 
-    /// Until a batch is full.
+    /// Waits until a batch is full.
     pub async fn filled(&self) {
         self.filled.notified().await;
     }
 
-    /// How many batches there are.
+    /// The number of queued batches.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.batches().len()
     }
 
-    /// The oldest batch. Who takes it [counts](Self::count) what became of it.
+    /// Removes the oldest batch. The caller must [count](Self::count) its spans as sent or dropped.
     #[must_use]
     pub fn take(&self) -> Option<Batch> {
         self.batches().pop_front()
@@ -67,13 +68,13 @@ impl Queue {
         self.dropped.fetch_add(dropped, Ordering::Relaxed);
     }
 
-    /// Spans that the collector has taken.
+    /// The number of spans that the collector has accepted.
     #[must_use]
     pub fn sent(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
 
-    /// Spans that had no room here, or that the collector did not take.
+    /// The number of spans that did not fit in the queue or that the collector did not accept.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)

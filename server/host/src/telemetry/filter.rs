@@ -1,21 +1,21 @@
-//! The filter of `--log-level`: a level, and levels for parts of the program.
+//! Parses `--log-level`: a default level, and levels for individual targets.
 //!
-//! `EnvFilter` takes an unknown word for the name of a part, and switches off all that is not named. Neither gets through
-//! here: a slip never silences errors.
+//! `EnvFilter` treats an unknown word as a target name, and disables every target that is not named. This module
+//! prevents both, so that a typo never silences errors.
 
 use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use tracing_subscriber::EnvFilter;
 
-/// How the names of the parts that log begin.
+/// The prefixes of the targets that log.
 const PARTS: [&str; 5] = ["coracle", "openraft", "rustls", "hyper", "h2"];
 
-/// Consensus speaks about its every step, and warns of every heartbeat that is late on a busy machine; what matters of it
-/// is logged by our own crate.
+/// The directives that apply unless the filter overrides them. openraft logs every step, and warns about every late
+/// heartbeat on a busy machine. Coracle logs the relevant events itself.
 const UNLESS_NAMED: &str = "info,openraft=error,rustls=warn,hyper=warn,h2=warn";
 
-const EXPECTED: &str = "error, warn, info, debug, or a filter such as info,openraft=debug";
+const EXPECTED: &str = "expected error, warn, info, debug, or a filter such as info,openraft=debug";
 
-/// The filter as `EnvFilter` spells it.
+/// Validates a filter and returns it in the syntax of `EnvFilter`.
 pub fn read(text: &str) -> Result<String, String> {
     let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
     let text = items.map(directive).collect::<Option<Vec<_>>>().ok_or(EXPECTED)?.join(",");
@@ -24,16 +24,16 @@ pub fn read(text: &str) -> Result<String, String> {
 }
 
 pub fn build(text: &str) -> Result<EnvFilter, String> {
-    // Of two directives for the same part the later one counts.
+    // Of two directives for the same target, the later one wins.
     EnvFilter::try_new(format!("{UNLESS_NAMED},{text}")).map_err(|error| format!("{error}: {EXPECTED}"))
 }
 
-/// About parts that are named and never log.
+/// Warnings about targets in the filter that never log.
 pub fn warnings(text: &str) -> impl Iterator<Item = String> {
     let parts = text.split(',').filter_map(|item| Some(item.split_once('=')?.0));
-    parts
-        .filter(|part| !is_part(part) && !part.starts_with('['))
-        .map(|part| format!("--log-level names {part}, but the parts that log are {}", PARTS.join(", ")))
+    parts.filter(|part| !is_part(part) && !part.starts_with('[')).map(|part| {
+        format!("--log-level names the unknown target {part}; the targets that log are {}", PARTS.join(", "))
+    })
 }
 
 fn directive(item: &str) -> Option<String> {
@@ -52,7 +52,7 @@ fn is_part(name: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c) || c == ':' && name.contains("::"))
 }
 
-/// Also in the words of syslog, Python and .NET.
+/// Parses a level, also accepting the names used by syslog, Python and .NET.
 fn level(word: &str) -> Option<LevelFilter> {
     let level = match word.to_ascii_lowercase().as_str() {
         "" => return None,

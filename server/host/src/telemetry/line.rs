@@ -1,4 +1,4 @@
-//! Lines that do not come by `tracing`, in the form of those that do: no filter drops them, and they need no subscriber.
+//! Formats log lines that bypass `tracing`, in the same format. They need no subscriber, and no filter drops them.
 
 use tracing::Level;
 use tracing_subscriber::fmt::format::Writer;
@@ -6,7 +6,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use crate::config::LogFormat;
 
-/// An error, without its line end.
+/// Formats an error, without a trailing newline.
 #[must_use]
 pub fn error(format: LogFormat, text: &str) -> String {
     match format {
@@ -15,7 +15,7 @@ pub fn error(format: LogFormat, text: &str) -> String {
     }
 }
 
-/// A warning, without its line end.
+/// Formats a warning, without a trailing newline.
 #[must_use]
 pub fn warning(format: LogFormat, text: &str) -> String {
     match format {

@@ -1,16 +1,17 @@
-//! Log lines that standard error has not taken yet.
+//! Buffers log lines until they are written to standard error.
 //!
-//! It may be a pipe that nobody reads, and a write to a full pipe never returns. So whoever logs leaves the line here and
-//! goes on, and one thread writes. What does not fit is dropped and counted; the count is told when there is room again.
+//! Standard error may be a pipe that is never read, and a write to a full pipe blocks forever. Threads therefore only
+//! append here, and one thread writes. Lines that do not fit are dropped, and their count is logged when there is space
+//! again.
 
 use std::io::Write;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Room for what a node says in its first minutes of trouble. As much again may be under way.
+/// The capacity, enough for the first minutes of an incident. The writer may hold the same amount again.
 const BYTES: usize = 256 * 1024;
 
-/// Lines on their way from all threads to one writer.
+/// A bounded buffer of log lines between all threads and one writer.
 pub struct Unwritten {
     state: Mutex<State>,
     changed: Condvar,
@@ -18,9 +19,9 @@ pub struct Unwritten {
 
 struct State {
     lines: Vec<u8>,
-    /// What was taken from here is not written yet.
+    /// The writer has taken a batch and has not finished writing it.
     writing: bool,
-    /// Lines that did not fit: all, and those that nobody was told of.
+    /// The number of lines that did not fit. `unreported` counts those that have not been logged as dropped yet.
     dropped: u64,
     untold: u64,
 }
@@ -31,7 +32,7 @@ impl Unwritten {
         Self { state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// Leave a whole line here. Never waits for who reads it.
+    /// Appends one complete line, or drops it if the buffer is full. Never waits for the writer.
     pub fn put(&self, line: &[u8]) {
         let mut state = self.lock();
         if state.lines.len() + line.len() > BYTES {
@@ -43,12 +44,12 @@ impl Unwritten {
         }
     }
 
-    /// Lines that did not fit.
+    /// The number of lines that did not fit.
     pub fn dropped(&self) -> u64 {
         self.lock().dropped
     }
 
-    /// Wait until all is written, but not for long.
+    /// Waits until everything is written or the timeout expires.
     pub fn finish(&self, patience: Duration) {
         let end = Instant::now() + patience;
         let mut state = self.lock();
@@ -61,7 +62,7 @@ impl Unwritten {
         }
     }
 
-    /// Write for ever. `tell` logs how many lines are missing behind those just taken.
+    /// Writes lines forever. The callback logs how many lines were dropped after the current batch.
     pub fn write_to(&self, mut out: impl Write, tell: impl Fn(u64)) {
         let mut batch = Vec::new();
         loop {
@@ -79,7 +80,7 @@ impl Unwritten {
             if untold > 0 {
                 tell(untold);
             }
-            // A closed standard error is nobody's wish to read, not a reason to stop.
+            // A closed standard error is no reason to stop the node.
             let _ = out.write_all(&batch);
             batch.clear();
         }
@@ -96,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    /// A pipe that takes one write at a time, when its reader wants it.
+    /// A pipe whose writes block until the reader receives them.
     struct Pipe(SyncSender<Vec<u8>>);
 
     impl Write for Pipe {
@@ -120,7 +121,7 @@ mod tests {
     fn who_logs_never_waits_and_what_is_missing_is_told_in_its_place() {
         let (lines, reader) = start();
         let line = [&[b'x'; 1023][..], b"\n"].concat();
-        // Whether the writer took something in between or not: more than fits twice.
+        // Write more than twice the capacity, so that lines are dropped even if the writer has taken a batch.
         let count = 3 * BYTES / line.len();
         (0..count).for_each(|_| lines.put(&line));
         let missing = lines.dropped();
