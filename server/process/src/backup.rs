@@ -1,4 +1,6 @@
-//! Backups as files: saved whole or not at all, verified, kept in rotation. For the command line and for the server alike.
+//! Saves, verifies and rotates backup files, for both the command line and the server.
+//!
+//! A backup is saved completely or not at all.
 
 mod draft;
 mod flaw;
@@ -20,11 +22,11 @@ pub use self::intake::{Taken, pass_on};
 pub(crate) use self::schedule::start;
 pub use self::shelf::{Foreign, Saved, Shelf};
 
-/// Why a backup was not saved, or is none.
+/// Why a backup could not be saved or is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Its bytes stopped coming. Another try may do.
-    #[error("the download was broken off: {0}")]
+    /// The source stopped sending. A retry may succeed.
+    #[error("the download was interrupted: {0}")]
     Source(String),
     #[error(transparent)]
     Flaw(#[from] Flaw),
@@ -39,11 +41,12 @@ impl Error {
     }
 }
 
-/// Check all of a backup: its checksums, and that its rows make the state whose hash it names. Memory use does not depend on the
-/// size of the backup. `name` is for errors. Blocks.
+/// Verifies a backup's checksums, and that its rows produce the state hash that it records.
+///
+/// Memory use does not depend on the size of the backup. `name` appears in errors. This function blocks.
 ///
 /// # Errors
-/// It is no good backup, or cannot be read.
+/// The backup is invalid or cannot be read.
 pub fn verify(bytes: impl Read, name: &Path) -> Result<Contents, Error> {
     let mut verifier = Verifier::default();
     let contents = flaw::survey(bytes, name, |table, key, value| verifier.row(table, key, value))?;
@@ -51,7 +54,7 @@ pub fn verify(bytes: impl Read, name: &Path) -> Result<Contents, Error> {
     Ok(contents)
 }
 
-/// Open a file that should be a backup.
+/// Opens a backup file for reading.
 ///
 /// # Errors
 /// It cannot be read, or is a directory.
@@ -62,14 +65,14 @@ pub fn open(file: &Path) -> Result<impl Read + use<>, Error> {
     std::fs::File::open(file).map(io::BufReader::new).map_err(Error::file("read", file))
 }
 
-/// Check the bytes of a backup alone. Blocks.
+/// Checks a backup's format and checksums, but not its state hash. This function blocks.
 pub(crate) fn check(file: &Path) -> Result<Contents, Error> {
     flaw::survey(open(file)?, file, |_, _, _| Ok(()))
 }
 
 /// Rejects a backup whose keys alone exceed this process's memory. Loading it would abort the process.
 pub(crate) fn check_memory(contents: &Contents) -> Result<(), String> {
-    // A key takes at least so many bytes more in memory than in a file.
+    // A key takes at least this many more bytes in memory than in the file.
     const OVERHEAD: u64 = 64;
     let needed: u64 = contents.families.values().map(|it| it.bytes + it.records * OVERHEAD).sum();
     match coracle_host::memory::available() {

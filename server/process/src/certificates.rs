@@ -1,6 +1,6 @@
-//! The credentials of this node by its settings, and warnings about them: what peers will refuse, and what expires.
+//! Loads this node's TLS certificates and peer secret, and warns about those that expire or that peers will reject.
 //!
-//! No warning keeps a node from starting: it may be alone, or the others may trust more than it does.
+//! No warning prevents a start: the node may be alone, or its peers may trust more CAs than it does.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 const SOON: u64 = 30 * DAY;
 
-/// What has credentials of its own. All ports for clients share theirs.
+/// The kinds of port that have their own credentials. All client ports share one set.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Port {
     Clients,
@@ -31,7 +31,7 @@ impl Port {
         }
     }
 
-    /// Certificate, authorities and revocation list.
+    /// The settings for the certificate, the CAs and the revocation list.
     fn settings(self, config: &Config) -> [Setting<'_>; 3] {
         match self {
             Self::Clients => [
@@ -55,7 +55,7 @@ impl Port {
         self.settings(config).map(|(_, file)| file).into_iter().chain(keys).flatten().cloned().collect()
     }
 
-    /// Blocks.
+    /// Reads the port's credentials from disk. This function blocks.
     pub fn read(self, config: &Config) -> Result<(Credentials, Dates), TlsError> {
         let (credentials, objection) = match self {
             Self::Clients => (edge_tls(config).map_or(Ok(Credentials::default()), |tls| tls.read())?, None),
@@ -85,7 +85,7 @@ fn unusable_cas(file: Option<&PathBuf>) -> Vec<String> {
     let certificates = coracle_tls::certificates(file, Role::Client).unwrap_or_default();
     let warning = |facts: Facts<'_>| {
         Some(format!(
-            "a CA can verify no certificate: its key is {}, which is not supported. Use RSA with 2048 to 8192 bits, \
+            "a CA cannot verify any certificate: its key is {}, which is not supported. Use RSA with 2048 to 8192 bits, \
              ECDSA on P-256, P-384 or P-521, or Ed25519 name={:?} file={}",
             facts.unsupported_key()?,
             facts.common_name().unwrap_or_default(),
@@ -118,13 +118,13 @@ fn peer_tls(config: &Config) -> Option<PeerTls> {
     })
 }
 
-/// What there is to say about the credentials of a port as time passes.
+/// The validity periods and known problems of a port's credentials, for warnings and metrics.
 pub struct Dates {
     own: Option<Term>,
     authorities: Option<Term>,
     /// The setting of the revocation list, and its next update.
     list: Option<(&'static str, u64)>,
-    /// Of a peer with the same files, against this node.
+    /// Why a peer with the same files would reject this node.
     objection: Option<Refusal>,
     unusable_cas: Vec<String>,
     reminded: Option<u64>,
@@ -135,7 +135,7 @@ impl Dates {
         self.own.iter().chain(&self.authorities)
     }
 
-    /// Why others would refuse this node.
+    /// Why peers or clients would reject this node's certificate, if they would.
     pub fn flaw(&self, now: u64) -> Option<String> {
         let outside = self.own.as_ref().filter(|own| !own.valid.contains(&now));
         let outside = outside.and_then(|own| {
@@ -145,7 +145,7 @@ impl Dates {
     }
 
     fn objection(&self) -> Option<String> {
-        Some(format!("peers with this --peer-tls-ca will refuse this node: {}", self.objection.as_ref()?))
+        Some(format!("peers with this --peer-tls-ca will reject this node: {}", self.objection.as_ref()?))
     }
 
     pub fn show(&self, edge: &Edge) {
@@ -157,7 +157,7 @@ impl Dates {
         }
     }
 
-    /// Warn at first, then daily; and hourly from the moment at which something is over.
+    /// Logs warnings on the first call, then daily, and hourly once something has expired.
     pub fn remind(&mut self, now: u64) {
         let ends = self.terms().map(|term| *term.valid.end()).chain(self.list.map(|(_, next)| next));
         let first_end = ends.min().unwrap_or(u64::MAX);
@@ -178,14 +178,14 @@ impl Dates {
         if let Some((setting, next)) = self.list.filter(|(_, next)| *next < now) {
             tracing::warn!(
                 setting,
-                "a revocation list was to be replaced at {}: it stays in force",
+                "a revocation list was due for replacement at {}; it remains in effect",
                 date(next)
             );
         }
     }
 }
 
-/// The time in which a file is good.
+/// The validity period of a certificate file, in seconds since the Unix epoch.
 struct Term {
     setting: &'static str,
     file: PathBuf,
@@ -198,7 +198,7 @@ impl Term {
         let file = file.filter(|file| file.is_file())?.clone();
         let certificates = coracle_tls::certificates(&file, role).ok()?;
         let times = certificates.iter().filter_map(|one| Some(Facts::of(one)?.valid));
-        // A chain needs each of its links; an old authority may stand beside its successor.
+        // A chain needs all of its certificates to be valid, but a CA file may keep an old CA next to its successor.
         let valid = if setting.ends_with("_ca") {
             times.max_by_key(|valid| *valid.end())
         } else {
@@ -215,7 +215,7 @@ fn date(seconds: u64) -> coracle_api::Instant {
 fn warning(valid: &RangeInclusive<u64>, now: u64) -> Option<String> {
     let [start, end] = [valid.start(), valid.end()].map(|at| date(*at));
     match valid.end().checked_sub(now) {
-        _ if now < *valid.start() => Some(format!("is not valid before {start}: is the clock right?")),
+        _ if now < *valid.start() => Some(format!("is not valid before {start}: check the system clock")),
         None => Some(format!("has expired at {end}: renew it")),
         Some(..SOON) => Some(format!("expires soon, at {end}: renew it")),
         Some(_) => None,

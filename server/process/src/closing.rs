@@ -1,7 +1,8 @@
-//! A cluster gets an administrator from the disk of a node: when it is founded, and when the token is lost.
+//! Enables authentication and installs an admin token from a node's disk, at bootstrap or when the token is lost.
 //!
-//! Both are a [`Request`] in the data directory. The node proposes it and only then removes it, so any moment bears
-//! `kill -9`. A founder writes its request before the directory is a node's; no later start makes one.
+//! Both cases use an [`AdminTokenRequest`] in the data directory. The node removes it only after its proposal has
+//! succeeded, so `kill -9` is safe at any moment. An initial member writes its request before it initializes the
+//! directory, and no later start writes one.
 
 mod founding;
 mod request;
@@ -22,13 +23,13 @@ pub use self::founding::{leave_request, settle_peer_secret, token_in};
 use self::request::Request;
 pub use self::request::{is_asked, rescue};
 
-/// Between two looks for a request, and between two attempts at one.
+/// The interval between checks for a request. [`RETRY_INTERVAL`] is the pause between attempts to apply one.
 const LOOK: Duration = Duration::from_secs(1);
 const ATTEMPT: Duration = Duration::from_millis(100);
-/// How long a node that starts waits for its log to say whether the cluster is closed.
+/// How long a starting node waits to catch up with the log, which determines whether authentication is enabled.
 const CATCHING_UP: Duration = Duration::from_secs(10);
 
-/// Do what is requested, and say at the start what is open. Before anybody is let in.
+/// Starts applying requests, and warns about ports without authentication. Call this before accepting clients.
 pub fn start(app: &App, node: &Node, tasks: &mut JoinSet<()>) {
     let is_founding = Request::read(&app.config.data).is_ok_and(|it| it.is_some_and(|it| it.is_founding));
     app.gate.is_closing.store(is_founding, Ordering::Relaxed);
@@ -53,7 +54,7 @@ async fn say_what_is_open(app: App, node: Node) {
 
 async fn follow(app: App, node: Node) {
     let reminder = Reminder::default();
-    // One that cannot be removed is not done twice: its token may have been revoked since.
+    // A request that cannot be removed must not be applied twice, because its token may have been revoked since.
     let mut done = None;
     loop {
         let data = app.config.data.clone();
@@ -64,12 +65,22 @@ async fn follow(app: App, node: Node) {
                     Ok(()) => {
                         let removed = request.remove(&app.config.data).err();
                         done = Some(request);
-                        (removed.map(|error| format!("remove the file {}: {error}", request::FILE)), LOOK)
+                        (
+                            removed.map(|error| {
+                                format!(
+                                    "cannot remove the file {}; delete it manually: {error}",
+                                    request::FILE
+                                )
+                            }),
+                            LOOK,
+                        )
                     }
-                    Err(why) => (Some(format!("no administrator is made yet: {why}")), ATTEMPT),
+                    Err(why) => {
+                        (Some(format!("the admin token is not installed yet; retrying: {why}")), ATTEMPT)
+                    }
                 }
             }
-            Ok(Err(error)) => (Some(format!("the file {} is passed over: {error}", request::FILE)), LOOK),
+            Ok(Err(error)) => (Some(format!("ignoring the file {}: {error}", request::FILE)), LOOK),
             _ => (None, LOOK),
         };
         if let Some(trouble) = trouble.filter(|it| reminder.is_due(it)) {
@@ -79,28 +90,33 @@ async fn follow(app: App, node: Node) {
     }
 }
 
-/// Fails while it is to be tried again.
+/// Applies a request. An error means that it must be retried.
 async fn obey(app: &App, node: &Node, request: &Request) -> Result<(), String> {
     node.read_barrier(app.deadline()).await.map_err(|why| why.to_string())?;
-    // A founder may come late to a cluster that the others have begun to use.
+    // An initial member may start after clients have begun to use the cluster.
     let is_wanted = !request.is_founding || app.revision().0 == 0;
     if is_wanted {
-        let digest = request.digest.ok_or_else(|| format!("that is up to the founder {}", first(node)))?;
+        let digest = request
+            .digest
+            .ok_or_else(|| format!("waiting for the initial member {} to install it", first(node)))?;
         match admin::install(app, digest.into(), request.is_founding).await {
             Ok(done) => audit(app, request, done.revision),
             Err(fault) if fault.code == Code::AlreadyExists && request.is_founding => {}
             Err(fault) if fault.code == Code::NotImplemented => {
-                return Err("each member must run, be of this version, and have no --hold-level".to_owned());
+                return Err("every member must be running this version, without --hold-level".to_owned());
             }
             Err(fault) => return Err(fault.detail.clone()),
         }
     }
     if request.is_founding {
-        // The answer to a proposal that has lost may be here before the entry that has won.
+        // If another member's proposal won, this node may get its own rejection before it has applied the winning
+        // entry.
         node.read_barrier(app.deadline()).await.map_err(|why| why.to_string())?;
         conclude(app, node, request);
     } else {
-        tracing::warn!("the token `admin` was replaced, as `coracle token rescue` has asked on this disk");
+        tracing::warn!(
+            "the token `admin` was replaced, as requested by `coracle token rescue` in this data directory"
+        );
     }
     app.gate.is_closing.store(false, Ordering::Relaxed);
     if request.is_founding {
@@ -109,7 +125,7 @@ async fn obey(app: &App, node: &Node, request: &Request) -> Result<(), String> {
     Ok(())
 }
 
-/// The founder that draws the token, if none was given one.
+/// The name of the initial member that generates the token if no member was given one.
 fn first(node: &Node) -> String {
     node.members().into_iter().map(|it| it.member.name).min().unwrap_or_default()
 }
@@ -121,13 +137,13 @@ fn audit(app: &App, request: &Request, revision: coracle_store::Revision) {
     app.audit(deed, Ending::Done(revision));
 }
 
-/// Say how the founding has ended, and leave no token that was drawn in vain.
+/// Logs the outcome of the bootstrap, and deletes a token that this node generated but that was not installed.
 fn conclude(app: &App, node: &Node, request: &Request) {
     let file = app.config.admin_token_file.as_deref();
     let shown = file.unwrap_or(Path::new("--admin-token-file")).display();
     let is_good = |digest: [u8; 32]| admin::look(app, |_, policy| policy.bearer(&digest.into()).is_some());
     if request.digest.is_some_and(is_good) {
-        return tracing::info!("the new cluster is closed: its administrator's token is in {shown}");
+        return tracing::info!("the new cluster has authentication enabled: its admin token is in {shown}");
     }
     let is_ours =
         |file: &&Path| token_in(file).is_ok_and(|it| it.map(|it| *admin::digest(&it)) == request.digest);
@@ -137,15 +153,15 @@ fn conclude(app: &App, node: &Node, request: &Request) {
     let first = first(node);
     if !app.is_closed() {
         tracing::warn!(
-            "the cluster was in use before this founder came, and stays open: `coracle init` closes it"
+            "authentication stays disabled, because the cluster was already in use when this initial member started: enable it with `coracle init`"
         );
     } else if request.digest.is_none() {
         tracing::info!(
-            "the new cluster is closed: its administrator's token is in the --admin-token-file of {first}, unless another founder was given one"
+            "the new cluster has authentication enabled: its admin token is in the --admin-token-file of {first}, unless another initial member was given one"
         );
     } else {
         tracing::warn!(
-            "the new cluster is closed by another founder: its administrator's token is in the --admin-token-file of that one, whose log says so, and not in {shown}"
+            "another initial member enabled authentication for the new cluster: the admin token is in that member's --admin-token-file (see its log), not in {shown}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The export of spans: one task posts them to the collector, batch after batch. No call waits for it.
+//! Exports trace spans. One task posts them to the OTLP collector in batches, and no request waits for it.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -17,30 +17,30 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::RunError;
 
-/// A batch that is not full goes after this.
+/// How long a partial batch waits before it is sent.
 const EVERY: Duration = Duration::from_secs(1);
-/// For one request.
+/// Timeout of one request to the collector.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Seconds before each further try of a batch, unless the collector asks for others, up to [`LONGEST_PAUSE`].
+/// Seconds before each retry of a batch. The collector's `Retry-After` overrides them, up to [`MAX_RETRY_SECONDS`].
 const PAUSES: [u64; 3] = [1, 2, 4];
 const LONGEST_PAUSE: u64 = 60;
-/// For the last spans of a node that stops.
+/// How long a stopping node spends on sending its last spans.
 const LAST: Duration = Duration::from_secs(3);
-/// Between two lines about spans that were dropped.
+/// Minimum interval between warnings about dropped spans.
 const SELDOM: Duration = Duration::from_mins(1);
-/// An answer is read no further.
+/// Reading of a response body stops after this many bytes.
 const ANSWER_BYTES: usize = 16 * 1024;
 
-/// Where spans go.
+/// An HTTP client for the OTLP collector.
 pub struct Collector {
     http: reqwest::Client,
     url: reqwest::Url,
 }
 
-/// Why a batch was not taken.
+/// Why a batch was not accepted.
 struct Failure {
     reason: String,
-    /// It may be at another try.
+    /// A retry may succeed.
     passes: bool,
     retry_after: Option<u64>,
 }
@@ -71,13 +71,13 @@ impl Collector {
             .user_agent(concat!("coracle/", env!("CARGO_PKG_VERSION")))
             .default_headers(headers)
             .timeout(TIMEOUT)
-            // The headers are for this collector alone.
+            // The headers may be secrets, which must not be sent to another host.
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy();
         Ok(Some(Self { http: http.build().map_err(|error| wrong(&error))?, url }))
     }
 
-    /// Send the spans of a node from now on.
+    /// Starts the task that exports the node's spans.
     pub fn export(self, app: &App) -> Export {
         tracing::info!(url = %self.url, "exporting spans");
         let (stop, stopped) = watch::channel(());
@@ -86,7 +86,7 @@ impl Collector {
         Export { stop, task: tokio::spawn(sender.run()) }
     }
 
-    /// The body of a good answer.
+    /// Posts one request, and returns the body of a successful response.
     async fn post(&self, request: Bytes) -> Result<Vec<u8>, Failure> {
         let broken = |error: reqwest::Error| Failure {
             reason: causes(&error.without_url()),
@@ -98,13 +98,13 @@ impl Collector {
         if !status.is_success() {
             let retry_after = response.headers().get(header::RETRY_AFTER);
             return Err(Failure {
-                reason: format!("the collector answers {status}"),
+                reason: format!("the collector returned {status}"),
                 passes: matches!(status.as_u16(), 429 | 502..=504),
                 retry_after: retry_after.and_then(|seconds| seconds.to_str().ok()?.parse().ok()),
             });
         }
         let mut body = Vec::new();
-        // They are taken, whatever becomes of the rest of the answer.
+        // The spans have been accepted, even if reading the rest of the response fails.
         while body.len() < ANSWER_BYTES
             && let Ok(Some(chunk)) = response.chunk().await
         {
@@ -114,7 +114,7 @@ impl Collector {
     }
 }
 
-/// Who has made the spans. What `--otlp-resource` says wins.
+/// The resource attributes of this node's spans. `--otlp-resource` overrides the defaults.
 fn resource(app: &App) -> Vec<(String, String)> {
     let own = [
         ("service.name", "coracle".to_owned()),
@@ -132,15 +132,15 @@ fn causes(error: &dyn Error) -> String {
     all.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
-/// The running export.
+/// A handle to the export task.
 pub struct Export {
-    /// Says so by being dropped.
+    /// Dropping this tells the task to stop.
     stop: watch::Sender<()>,
     task: JoinHandle<()>,
 }
 
 impl Export {
-    /// Send what is left, but not for long, nor beyond the end.
+    /// Sends the remaining spans, for at most [`FINAL_FLUSH_TIMEOUT`] and not past `end`.
     pub async fn finish(export: Option<Self>, end: Instant) {
         let Some(Self { stop, mut task }) = export else { return };
         drop(stop);
@@ -156,7 +156,7 @@ struct Sender {
     queue: Arc<Queue>,
     resource: Vec<(String, String)>,
     stopped: watch::Receiver<()>,
-    /// When the log was last told of dropped spans, and how many there had been then.
+    /// The time of the last warning about dropped spans, and the total that had been dropped by then.
     told: Option<(Instant, u64)>,
 }
 
@@ -170,7 +170,7 @@ impl Sender {
                 () = self.queue.filled() => false,
                 () = sleep(EVERY) => false,
             };
-            // What comes meanwhile waits for company.
+            // Spans that arrive in the meantime wait for the next round, so that they are batched.
             for _ in 0..self.queue.waiting() {
                 let Some(batch) = self.queue.take() else { break };
                 reason = self.send(batch).await.err().or(reason);
@@ -183,7 +183,7 @@ impl Sender {
         }
     }
 
-    /// The error is why spans were dropped.
+    /// Sends one batch, with retries. An error is the reason why spans were dropped.
     async fn send(&mut self, batch: Batch) -> Result<(), String> {
         let request = Bytes::from(otlp::request(&self.resource, &batch.bytes));
         let mut pauses = PAUSES.into_iter();
@@ -191,13 +191,13 @@ impl Sender {
             let failure = match self.collector.post(request.clone()).await {
                 Ok(answer) => {
                     let (spans, why) = otlp::rejected(&answer).unwrap_or_default();
-                    break (spans.min(batch.spans), format!("the collector rejects them: {why}"));
+                    break (spans.min(batch.spans), format!("the collector rejected them: {why}"));
                 }
                 Err(failure) => failure,
             };
             let goes_on = failure.passes && self.stopped.has_changed().is_ok();
             let Some(pause) = pauses.next().filter(|_| goes_on) else { break (batch.spans, failure.reason) };
-            tracing::debug!(reason = failure.reason, "spans are sent again");
+            tracing::debug!(reason = failure.reason, "retrying the export of spans");
             let pause = Duration::from_secs(failure.retry_after.unwrap_or(pause).min(LONGEST_PAUSE));
             let _ = tokio::time::timeout(pause, self.stopped.changed()).await;
         };
@@ -209,7 +209,8 @@ impl Sender {
         let dropped = self.queue.dropped();
         let spans = dropped - self.told.map_or(0, |(_, before)| before);
         if spans > 0 && (is_last || self.told.is_none_or(|(at, _)| at.elapsed() >= SELDOM)) {
-            let slow = || "they come faster than the collector takes them: see --otlp-sample".to_owned();
+            let slow =
+                || "they are produced faster than the collector accepts them; lower --otlp-sample".to_owned();
             let reason = reason.take().unwrap_or_else(slow);
             tracing::warn!(spans, url = %self.collector.url, reason, "spans were dropped");
             self.told = Some((Instant::now(), dropped));

@@ -1,4 +1,6 @@
-//! The home of a node: what its data directory says before it starts, and what follows for its name and its place.
+//! Inspects the data directory before a node starts, and decides whether the node bootstraps, joins or restarts.
+//!
+//! The directory also supplies the node's name and addresses where the settings do not.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -13,12 +15,13 @@ use coracle_recipes::Recipes;
 use crate::join;
 use crate::start::RunError;
 
-/// What a data directory says at the start.
+/// The state of the data directory at startup.
 pub enum Home {
-    /// Nothing: this start decides whose it is.
+    /// The directory is missing or empty, so this start bootstraps a cluster or joins one.
     New,
+    /// The directory belongs to this node.
     Of(Identity),
-    /// The node itself will say what is wrong with it.
+    /// The directory has an unreadable identity or unexpected files. The node reports the error when it opens it.
     Strange,
 }
 
@@ -30,13 +33,15 @@ impl Home {
         let trace = |entry: std::fs::DirEntry| is_trace(&entry.file_name());
         match Identity::read(&config.data) {
             Ok(Some(identity)) => Self::Of(identity),
-            // A start that was cut short leaves files, and still: who was told to join must never found.
+            // An interrupted start leaves files behind. The directory still counts as new, so that a node with `--join`
+            // never bootstraps.
             Ok(None) if std::fs::read_dir(&config.data).map_or(true, |e| e.flatten().all(trace)) => Self::New,
             _ => Self::Strange,
         }
     }
 
-    /// Name and ports, as far as nobody gives them; the address of this machine in its cluster.
+    /// Fills in the name and listen addresses that were not configured. Returns this machine's address within its
+    /// cluster.
     pub async fn settle(&self, config: &mut Config) -> IpAddr {
         let alone =
             if config.listen.is_ipv6() { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() };
@@ -47,7 +52,7 @@ impl Home {
                 if let Some((_, own)) = own.filter(|_| !config.is_given("name")) {
                     config.name.clone_from(&own.name);
                 }
-                // What is said now is newer than what was known when the directory was made.
+                // Try the configured addresses first, because they are newer than those recorded in the directory.
                 let listed = config.initial_cluster.0.iter().filter(|founder| founder.name != config.name);
                 let others: Vec<_> = listed.map(|founder| founder.peer.clone()).collect();
                 let others = [others, addresses::known_to(identity)].concat();
@@ -61,25 +66,27 @@ impl Home {
         own
     }
 
-    /// Where the other nodes may find this one. The list that a cluster was founded with is old news to a node with data that
-    /// listens at an address of its own.
+    /// The peer address to announce. A node with existing data that listens on a specific address uses that address,
+    /// because its entry in `--initial-cluster` may be out of date.
     pub fn place(&self, config: &Config, told: String) -> String {
         let is_named = config.advertise_peer.is_some() || config.peer_listen.ip().is_unspecified();
         if matches!(self, Self::Of(_)) && !is_named { config.peer_listen.to_string() } else { told }
     }
 
-    /// A volume that is not mounted yet looks like a first start, and only people can tell them apart.
+    /// Warns that a cluster was bootstrapped. An unmounted volume looks like a first start, and only an operator can
+    /// tell.
     pub fn say_if_founded(&self, config: &Config) {
         if matches!(self, Self::New) && config.join.is_empty() {
             let data = std::path::absolute(&config.data).unwrap_or_else(|_| config.data.clone());
             tracing::warn!(
-                "a new cluster is founded in {}, which held no data. If this is not the first start: stop it, and check --data and that its volume is mounted",
+                "a new cluster was bootstrapped in {}, which held no data. If this is not the first start, stop the node, and check --data and that its volume is mounted",
                 data.display()
             );
         }
     }
 
-    /// Used only until the data directory says who the node is.
+    /// Joins a cluster or prepares to bootstrap one. The result is ignored if the data directory already has an
+    /// identity.
     pub async fn start(&self, config: &mut Config, peer: &str, client: &str) -> Result<Start, RunError> {
         if !config.join.is_empty() {
             match self {
@@ -90,7 +97,7 @@ impl Home {
                     config.name = name;
                     return Ok(start);
                 }
-                // Whoever has tried it alone before has data here.
+                // The directory may be left over from an earlier trial as a single-node cluster.
                 Self::Of(identity) if identity.founder && identity.members.len() == 1 => {
                     if let Some(misfit) = join::misfit(config, identity).await {
                         return Err(RunError::Join(format!(
@@ -109,7 +116,8 @@ impl Home {
     }
 }
 
-/// All founders must say the same, so client URLs, known to each node only for itself, stay out of it.
+/// The members of `--initial-cluster`. Client URLs are omitted, because the list must be identical on all members and
+/// each knows only its own URL.
 pub fn founders(config: &Config) -> Vec<Member> {
     let founder = |f: &config::Founder| Member::new(f.name.clone(), f.peer.clone(), "");
     config.initial_cluster.0.iter().map(founder).collect()

@@ -1,4 +1,5 @@
-//! Joining a running cluster: asked of its nodes before this one starts, until they agree or never will.
+//! Joins an existing cluster before the node starts. It retries until a member admits it or every URL fails
+//! permanently.
 
 mod request;
 mod tls;
@@ -20,18 +21,18 @@ use coracle_host::addresses;
 use coracle_host::reminder::Reminder;
 use request::{Asker, No};
 
-/// Between two rounds through the nodes that may be asked.
+/// The pause between two rounds through the `--join` URLs.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A node of a new directory that asks to become a member.
+/// A node with an empty data directory that requests membership.
 pub struct Newcomer<'a> {
     pub config: &'a Config,
-    /// As others find it.
+    /// The advertised peer address.
     pub peer: String,
     pub client: String,
 }
 
-/// What a newcomer sends: `MemberAdd` of the API and its key.
+/// The body of a join request: the API's `MemberAdd` and the node's public key.
 #[derive(Serialize)]
 struct Add<'a> {
     name: &'a str,
@@ -43,28 +44,30 @@ struct Add<'a> {
 
 async fn wait_for(cause: &str, reminder: &Reminder) {
     if reminder.is_due(cause) {
-        tracing::warn!("not a member yet, and asking again: {cause}");
+        tracing::warn!("not a member yet; retrying: {cause}");
     }
     tokio::time::sleep(PAUSE).await;
 }
 
-/// The address of this machine by which it reaches the cluster to join.
+/// The local address from which this machine reaches the cluster to join. Retries until there is a route.
 pub async fn own_address(config: &Config) -> IpAddr {
     let nodes: Vec<String> = config.join.iter().map(|url| request::address(url)).collect();
     let reminder = Reminder::default();
     loop {
         match addresses::towards(&nodes).await {
             Ok(own) => return own,
-            Err(error) => wait_for(&format!("no way to {}: {error}", nodes.join(", ")), &reminder).await,
+            Err(error) => {
+                wait_for(&format!("cannot find a route to {}: {error}", nodes.join(", ")), &reminder).await
+            }
         }
     }
 }
 
 impl Newcomer<'_> {
-    /// Ask until the cluster admits this node: its name there, and how it starts.
+    /// Retries until the cluster admits this node. Returns its name in the cluster and its start parameters.
     ///
     /// # Errors
-    /// What keeps it out for ever, for people.
+    /// A message for the operator, if the node's key is unusable or every URL fails permanently.
     pub async fn admitted(&self) -> Result<(String, Start), String> {
         let key = Key::of(&self.config.data).map_err(|error| error.to_string())?.public();
         let reminder = Reminder::default();
@@ -76,13 +79,13 @@ impl Newcomer<'_> {
                     Ok(admitted) => return Ok(admitted),
                     Err(No::Yet(cause) | No::Taken(cause)) => passing.push(format!("{url}: {cause}")),
                     Err(No::Ever(cause) | No::Unwelcome(cause)) => lasting.push(format!("{url}: {cause}")),
-                    // A node that dies does that once.
+                    // A node that crashes closes the connection only once. If it keeps happening, the port is wrong.
                     Err(No::Mute) if mute < self.config.join.len() => {
                         mute += 1;
-                        passing.push(format!("{url}: the node hung up"));
+                        passing.push(format!("{url}: the node closed the connection"));
                     }
                     Err(No::Mute) => lasting.push(format!(
-                        "{url}: this is a port for peers, or no node: use the one for clients, 7070 if nobody has changed it"
+                        "{url}: this is a peer port or not a Coracle node; use the client port, which is 7070 by default"
                     )),
                 }
             }
@@ -99,7 +102,8 @@ impl Newcomer<'_> {
             match self.ask_as(&name, url, key).await {
                 Ok(answer) => return self.start(name, answer).map_err(No::Ever),
                 Err(No::Taken(cause)) => {
-                    // The node that is asked may hear a moment later of another one that was faster.
+                    // Another node may have taken the name first, and the contacted member may learn of that a moment
+                    // later.
                     tokio::time::sleep(PAUSE).await;
                     let next = self.name(url).await?;
                     if next == name {
@@ -107,19 +111,19 @@ impl Newcomer<'_> {
                     }
                     name = next;
                 }
-                // It has answered before.
-                Err(No::Mute) => return Err(No::Yet("the node hung up".to_owned())),
+                // The member has already responded to the name lookup, so this is not a wrong port.
+                Err(No::Mute) => return Err(No::Yet("the node closed the connection".to_owned())),
                 Err(no) => return Err(no),
             }
         }
     }
 
-    /// As this node is called, or could be.
+    /// The configured name, or else the first name that no member has.
     async fn name(&self, url: &str) -> Result<String, No> {
         let members = Asker(self.config).ask(url, &Method::GET, "/v1/members", &Bytes::new()).await?;
         let members: Page<coracle_api::Member> = read(&members)?;
         if members.items.is_empty() {
-            return Err(No::Yet("the node there has only just started".to_owned()));
+            return Err(No::Yet("that node has only just started".to_owned()));
         }
         let is_given = self.config.is_given("name");
         Ok(if is_given { self.config.name.clone() } else { free_name(&members.items) })
@@ -131,7 +135,7 @@ impl Newcomer<'_> {
         let mut add = Add { name, peer: &self.peer, client_url: &self.client, key: Some(key) };
         let body = |add: &Add| serde_json::to_vec(add).map(Bytes::from).map_err(|e| No::Ever(e.to_string()));
         let answer = match asker.ask(url, &Method::POST, "/v1/members", &body(&add)?).await {
-            // A node of an earlier version does not know of keys.
+            // Earlier versions reject the `key` field.
             Err(No::Ever(cause)) if cause.contains("unknown field `key`") => {
                 add.key = None;
                 asker.ask(url, &Method::POST, "/v1/members", &body(&add)?).await?
@@ -149,7 +153,7 @@ impl Newcomer<'_> {
         for member in answer.members {
             members.push((number(&member.id)?, Member::new(member.name, member.peer, member.client_url)));
         }
-        // Who was admitted before keeps the name it was given then.
+        // A node that was admitted by an earlier attempt keeps the name that it got then.
         let known = members.iter().find(|(other, _)| *other == id).map(|(_, own)| own.name.clone());
         if known.is_none() {
             members.push((id, Member::new(&name, &self.peer, &self.client)));
@@ -163,7 +167,9 @@ impl Newcomer<'_> {
 /// The first of n1, n2, n3 … that no member has.
 fn free_name(members: &[coracle_api::Member]) -> String {
     let mut names = (1..).map(|n| format!("n{n}"));
-    names.find(|name| members.iter().all(|member| member.name != *name)).expect("there are more numbers")
+    names
+        .find(|name| members.iter().all(|member| member.name != *name))
+        .expect("the sequence of names is endless")
 }
 
 fn number(id: &str) -> Result<u64, String> {
@@ -171,10 +177,11 @@ fn number(id: &str) -> Result<u64, String> {
 }
 
 fn read<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, No> {
-    serde_json::from_slice(body).map_err(|e| No::Ever(format!("not the answer of a Coracle node: {e}")))
+    serde_json::from_slice(body)
+        .map_err(|e| No::Ever(format!("the response is not from a Coracle node: {e}")))
 }
 
-/// Why a directory with a cluster of one does not fit the cluster to join, if that is certain.
+/// Why a data directory with a single-node cluster conflicts with the cluster to join. `None` unless that is certain.
 pub async fn misfit(config: &Config, home: &Identity) -> Option<String> {
     let (asker, nothing) = (Asker(config), Bytes::new());
     for url in &config.join {
@@ -182,9 +189,9 @@ pub async fn misfit(config: &Config, home: &Identity) -> Option<String> {
         let Ok(Ok(answer)) = tokio::time::timeout(Duration::from_secs(3), look).await else { continue };
         let Ok(cluster) = read::<Cluster>(&answer) else { continue };
         return if cluster.cluster_id != coracle_http::cluster_id(home.cluster) {
-            Some(format!("holds a cluster of its own, and {url} is another one"))
+            Some(format!("holds its own cluster, and {url} belongs to a different one"))
         } else if cluster.member_id == home.node.to_string() {
-            Some(format!("is a copy of that of {}, which runs at {url}", cluster.name))
+            Some(format!("is a copy of the data directory of {}, which is running at {url}", cluster.name))
         } else {
             None
         };

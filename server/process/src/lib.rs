@@ -1,4 +1,5 @@
-//! One node as a process: its ports and directory, how it joins, runs, drains and stops.
+//! Runs one node as a process: opens its ports and data directory, bootstraps or joins a cluster, serves, drains and
+//! stops.
 
 pub mod backup;
 mod certificates;

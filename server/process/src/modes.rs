@@ -1,6 +1,7 @@
-//! A data directory is for its owner alone, also one that was there before: an earlier version's, a copy, a volume.
+//! Restricts a data directory to its owner, including one from an earlier version, a copy or a volume.
 //!
-//! Only what a node makes is changed, and only once the directory is known to be a node's. Nothing here stops a start.
+//! Only the node's own files are changed, and only once the directory is known to be a node's. A failure never prevents
+//! a start.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -12,20 +13,20 @@ use coracle_raft::key::is_of_a_node;
 const OTHERS: u32 = 0o077;
 const STICKY: u32 = 0o1000;
 
-/// Take away what group and others may do. Answers a warning if something stays open.
+/// Removes all permissions for group and others. Returns a warning if some path remains accessible.
 pub fn close(data: &Path) -> Option<String> {
     let own = entries(data).filter(|path| path.file_name().is_some_and(is_of_a_node));
-    // A folder of the node may be a link to another disk; no link in it is the node's.
+    // One of the node's directories may be a symlink to another disk, but symlinks inside it are not the node's.
     let all = own.flat_map(|path| entries(&path).filter(|inner| !inner.is_symlink()).chain([path]));
     let failed = |path: PathBuf| match close_one(&path) {
-        // The log and the checkpoint go on meanwhile.
+        // The log and the checkpoint may delete files concurrently.
         Err(error) if error.kind() != io::ErrorKind::NotFound => Some((path, error)),
         _ => None,
     };
     let failures: Vec<_> = [data.to_owned()].into_iter().chain(all).filter_map(failed).collect();
     let (path, error) = failures.first()?;
     Some(format!(
-        "other users of this machine have access to {}, and that cannot be changed: {error}. Give it to the user of the node, or let --data be a directory within the volume paths={}",
+        "other users of this machine have access to {}, and its permissions cannot be changed: {error}. Make the node's user its owner, or set --data to a subdirectory of the volume paths={}",
         path.display(),
         failures.len()
     ))

@@ -1,7 +1,8 @@
-//! Credentials that are read anew while a node runs: at SIGHUP, and when their files have changed.
+//! Reloads certificates, keys and the peer secret while a node runs, on SIGHUP and when their files change.
 //!
-//! Files are looked at, through their links, and read once they have been the same for two looks: so a key and its certificate
-//! that are written one after the other are read together. All files of a port are taken, or none.
+//! Files are polled, following symlinks, and are read once they are unchanged for two polls. A key and a certificate
+//! that are written one after the other are therefore read together. A port's files are applied all together or not at
+//! all.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -20,7 +21,7 @@ use crate::certificates::{Dates, Port};
 
 const LOOK: Duration = Duration::from_secs(1);
 
-/// What tells that a file has changed: which it is, how long, and when it or its mode was written. `None` if it is not there.
+/// The metadata that reveals a change: device, inode, length, mtime and ctime. `None` if the file does not exist.
 type Stamp = Option<(u64, u64, u64, [i64; 4])>;
 
 fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
@@ -36,9 +37,9 @@ pub struct Source {
     port: Port,
     files: Vec<PathBuf>,
     dates: Dates,
-    /// Of what is in use; `None`: to be read whether or not it has changed.
+    /// The stamps of the files in use. `None` forces a reload even without a change.
     taken: Option<Vec<Stamp>>,
-    /// At the last look.
+    /// The stamps at the last poll.
     seen: Vec<Stamp>,
     refused: Seldom<String>,
 }
@@ -52,7 +53,7 @@ impl Source {
         Ok(Self { keyring, port, files, dates, taken, seen, refused: Seldom::default() })
     }
 
-    /// Blocks.
+    /// Polls the files once, and reloads them if necessary. This function blocks.
     fn look(&mut self, edge: &Edge, is_asked: bool) {
         let before = std::mem::replace(&mut self.seen, stamps(&self.files));
         self.taken.take_if(|_| is_asked);
@@ -61,18 +62,19 @@ impl Source {
         }
     }
 
-    /// What is refused is tried again at each look: a certificate may become valid, and a disk answer again.
+    /// Rejected files are retried on every poll, because a certificate may become valid or a disk may recover.
     fn reload(&mut self, edge: &Edge, is_asked: bool) {
         let port = self.port.name();
         let read = match self.irregular() {
-            Some(file) => Err(TlsError(format!("it is no regular file file={}", file.display()))),
+            Some(file) => Err(TlsError(format!("not a regular file file={}", file.display()))),
             None => self.port.read(&edge.config),
         };
         if stamps(&self.files) != self.seen {
             return;
         }
         let now = UnixTime::now().as_secs();
-        // Who runs with a flaw already may need the other files all the more.
+        // If the current credentials are already invalid, accept invalid new ones too: the other files may be urgently
+        // needed.
         let read = read.and_then(|(credentials, dates)| match (dates.flaw(now), self.dates.flaw(now)) {
             (Some(flaw), None) => Err(TlsError(flaw)),
             _ => Ok((credentials, dates)),
@@ -82,21 +84,21 @@ impl Source {
                 self.keyring.replace(credentials);
                 (self.dates, self.taken, self.refused) = (dates, Some(self.seen.clone()), Seldom::default());
                 self.show(edge);
-                tracing::info!("the credentials for {port} were read anew");
+                tracing::info!("the credentials for {port} were reloaded");
             }
             Err(error) => {
                 self.taken = None;
                 edge.metrics.credentials_refused(port);
                 if self.refused.is_news(error.to_string()) || is_asked {
                     tracing::error!(
-                        "new credentials for {port} are refused, and the old ones stay in use: {error}"
+                        "cannot reload the credentials for {port}; the old ones stay in use: {error}"
                     );
                 }
             }
         }
     }
 
-    /// A pipe can be read only once, and may never end.
+    /// The first file that is not a regular file. A pipe can be read only once, and reading it may never end.
     fn irregular(&self) -> Option<&PathBuf> {
         self.files.iter().find(|file| file.metadata().is_ok_and(|it| !it.is_file()))
     }
@@ -108,7 +110,7 @@ impl Source {
 
     async fn keep(mut self, edge: Edge, asked: Arc<Notify>) {
         let is_fixed = self.irregular().inspect(|file| {
-            tracing::info!(file = %file.display(), "the credentials for {} are read only once: this is no regular file", self.port.name());
+            tracing::info!(file = %file.display(), "the credentials for {} will not be reloaded, because this is not a regular file", self.port.name());
         });
         let is_fixed = is_fixed.is_some();
         loop {
@@ -128,7 +130,7 @@ impl Source {
     }
 }
 
-/// Looks after the files of the ports until it is dropped.
+/// A handle to the tasks that watch the credential files of each port.
 pub struct Reload(Vec<Arc<Notify>>);
 
 impl Reload {
@@ -142,7 +144,7 @@ impl Reload {
         Self(sources.into_iter().filter(|source| !source.files.is_empty()).map(keep).collect())
     }
 
-    /// Read all files, changed or not.
+    /// Reloads all files, whether or not they have changed.
     pub fn now(&self) {
         self.0.iter().for_each(|asked| asked.notify_one());
     }

@@ -1,4 +1,4 @@
-//! A new cluster from a snapshot or from the data directory of a member, without a running node.
+//! Creates a new cluster offline, from a snapshot (`snapshot restore`) or from a member's data directory (`recover`).
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -12,39 +12,40 @@ use coracle_store::{Epoch, Operation, Reply, Store};
 
 use crate::{backup, home};
 
-/// What an operator says of the new epoch.
+/// The operator's options for a restore or recovery.
 #[derive(Debug, Clone, Default)]
 pub struct Beginning {
-    /// In seconds since 1970; `None` is now.
+    /// The new epoch, in seconds since 1970. `None` means the current time.
     pub epoch: Option<u64>,
-    /// Counters that give out ids, and how many of them to skip.
+    /// Counters that issue IDs, each with the amount by which to advance it.
     pub advance: Vec<(String, i64)>,
     pub replacement: Replacement,
 }
 
-/// What was made.
+/// The result of a restore or recovery.
 #[derive(Debug, Clone)]
 pub struct Restored {
     pub cluster: Refounded,
-    /// Each counter that was advanced, with its value before and now.
+    /// Each counter that was advanced, with its old and new value.
     pub advanced: Vec<(String, i64, i64)>,
-    /// The other counters.
+    /// The other counters, which are back at their restored values.
     pub set_back: Vec<String>,
-    /// It has users and tokens, and turns strangers away.
+    /// Authentication is enabled in the restored state.
     pub is_closed: bool,
-    /// Says so if the directory stays open to other users.
+    /// A warning if the directory remains accessible to other users.
     pub warning: Option<String>,
 }
 
-/// Make the directory of the node that `config` describes out of a snapshot.
+/// Creates the data directory of the node that `config` describes from a snapshot.
 ///
 /// # Errors
-/// Why not, for people.
+/// A message for the operator, for example if the snapshot is invalid or does not fit in memory.
 pub async fn restore(file: &Path, config: &Config, beginning: Beginning) -> Result<Restored, String> {
-    // What is wrong with the file is said in the words of `verify`, and before anything is made.
+    // Report an invalid file with the same messages as `verify`, before anything is created.
     let contents = backup::check(file).map_err(|error| format!("{error} file={}", file.display()))?;
     backup::check_memory(&contents)?;
-    // The node says where it is when it starts. Any address replaces a loopback one, and `0.0.0.0` is none to dial.
+    // The node announces its real address when it starts. Any address can replace loopback, and `0.0.0.0` cannot be
+    // dialed.
     let mut peer = config.peer_listen;
     if peer.ip().is_unspecified() {
         peer.set_ip(Ipv4Addr::LOCALHOST.into());
@@ -55,10 +56,10 @@ pub async fn restore(file: &Path, config: &Config, beginning: Beginning) -> Resu
     make(Source::Snapshot(file), &config.data, founding, beginning).await
 }
 
-/// Make a cluster of one in `data` out of the directory `from`.
+/// Creates a single-node cluster in `data` from the data directory `from`.
 ///
 /// # Errors
-/// Why not, for people.
+/// A message for the operator, for example if `from` is not a data directory.
 pub async fn recover(from: &Path, data: &Path, beginning: Beginning) -> Result<Restored, String> {
     if from.is_file() {
         return Err(format!(
@@ -76,7 +77,7 @@ async fn make(
     beginning: Beginning,
 ) -> Result<Restored, String> {
     let Beginning { epoch, mut advance, replacement } = beginning;
-    // Founders that were given them in another order come to the same rows.
+    // Initial members must produce the same rows even if they were given the counters in a different order.
     advance.sort();
     let mut counters = Counters { advance, ..Counters::default() };
     let founding = Founding { epoch: epoch.map(Epoch), replacement, ..founding };
@@ -86,7 +87,7 @@ async fn make(
     Ok(Restored { cluster, advanced, set_back, is_closed, warning: crate::modes::close(data) })
 }
 
-/// Advances the counters of [`Beginning`], and collects what [`Restored`] reports of the state.
+/// Advances the counters of [`RestoreParameters`], and collects what [`RestoreSummary`] says about the state.
 #[derive(Default)]
 struct Counters {
     advance: Vec<(String, i64)>,

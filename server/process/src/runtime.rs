@@ -1,6 +1,7 @@
-//! The threads and the allocator that a server runs on.
+//! Sets up the Tokio runtime and the allocator of a server.
 //!
-//! They are not in the crate of the command line, which is not optimised: the code of a future is generated where it is polled.
+//! This is not in the command line's crate, which is built without optimization: a future's code is generated in the
+//! crate that polls it.
 
 use std::time::Duration;
 
@@ -20,16 +21,16 @@ pub fn serve(config: Config) -> Result<(), RunError> {
     ended
 }
 
-/// Time for what has a thread of its own to end it.
+/// How long to wait for the runtime to shut down.
 const CLOSING: Duration = Duration::from_millis(500);
 
-/// Sockets that are read before what came is worked on. With the 1 024 of tokio all clients of a node are in step: it
-/// reads, then waits for the disk or its peers, then answers, and one half of a cluster stands still while the other works.
-/// Puts on one node: 18 % more a second.
+/// Maximum I/O events handled before tasks run. With Tokio's default of 1,024, all clients of a node move in lockstep:
+/// it reads, then waits for the disk or its peers, then responds, so that half of the cluster idles while the other
+/// half works. This value gives 18% more puts per second on one node.
 const EVENTS: usize = 16;
 
-/// One thread serves small machines best: nothing is handed between threads, and log and checkpoint have their own
-/// anyway (docs/reference/performance.md). With many cores, half of them.
+/// Builds the runtime, by default with half of the cores. One thread is fastest on small machines, because nothing
+/// moves between threads and the log and the checkpoint have their own anyway (docs/reference/performance.md).
 fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut builder = match if threads > 0 { threads } else { (cores / 2).clamp(1, 8) } {
@@ -43,8 +44,8 @@ fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     builder.enable_all().max_io_events_per_tick(EVENTS).build()
 }
 
-/// Let the threads of log and checkpoint finish, but a disk that does not answer keeps nobody: what they still have to do
-/// was promised to no one.
+/// Lets the log and checkpoint threads finish, but does not wait for a stalled disk. None of their remaining work has
+/// been acknowledged to a client.
 fn close(runtime: tokio::runtime::Runtime) {
     let (done, closed) = std::sync::mpsc::channel();
     let close = move || {

@@ -1,15 +1,16 @@
-//! The signals of a node: which of them stop it, which one hurries that, and which has it read its files.
+//! Handles signals: SIGTERM and SIGINT stop the node, a further SIGINT skips the drain, and SIGHUP reloads credentials.
 
 use std::io::IsTerminal;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Heard from the moment it is made.
+/// The node's signal handlers. They are active from the moment this is created.
 pub struct Signals {
     interrupt: Heard,
     terminate: Heard,
     hangup: Heard,
-    /// There SIGHUP means that the window was closed. Elsewhere `logrotate` and `systemctl reload` send it.
+    /// On a terminal, SIGHUP means that the window was closed. Otherwise it comes from `logrotate` or
+    /// `systemctl reload`.
     logs_to_terminal: bool,
 }
 
@@ -23,11 +24,12 @@ impl Signals {
         }
     }
 
-    /// Until the node is asked to stop. `reopen` is called at each SIGHUP that does not ask for that.
+    /// Waits for a signal that stops the node. Calls `reopen` for each SIGHUP that does not.
     pub async fn stop(&mut self, reopen: impl Fn()) {
         loop {
             tokio::select! {
-                // A Ctrl-C that comes together with a wrapper's SIGTERM is no second one.
+                // Consume SIGINT first, so that a Ctrl-C that arrives with a wrapper's SIGTERM does not count as a
+                // second one.
                 biased;
                 () = self.interrupt.next() => return,
                 () = self.terminate.next() => return,
@@ -36,14 +38,12 @@ impl Signals {
             if self.logs_to_terminal {
                 return;
             }
-            tracing::info!(
-                "SIGHUP: certificates, keys and secrets are read anew; settings only at the start"
-            );
+            tracing::info!("SIGHUP: reloading certificates, keys and secrets; other settings need a restart");
             reopen();
         }
     }
 
-    /// Until a further Ctrl-C. A second SIGTERM is none: supervisors and wrappers each send their own.
+    /// Waits for another Ctrl-C. A second SIGTERM does not count, because supervisors and wrappers each send their own.
     pub async fn hurry(&mut self) {
         self.interrupt.next().await;
     }
@@ -53,7 +53,11 @@ struct Heard(Option<Signal>);
 
 impl Heard {
     fn new(kind: SignalKind) -> Self {
-        Self(signal(kind).inspect_err(|error| tracing::warn!(%error, ?kind, "a signal cannot be heard")).ok())
+        Self(
+            signal(kind)
+                .inspect_err(|error| tracing::warn!(%error, ?kind, "cannot install a signal handler"))
+                .ok(),
+        )
     }
 
     async fn next(&mut self) {

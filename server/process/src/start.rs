@@ -1,4 +1,4 @@
-//! The life of a server: start in order, run, drain, stop.
+//! The lifecycle of a server: startup, serving, draining and shutdown.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -29,16 +29,17 @@ use crate::reload::{Reload, Source};
 use crate::signals::Signals;
 use crate::systemd::Systemd;
 
-/// The parts of the grace that are kept for the node, and for the process after it, at most.
+/// The most of the grace period that is reserved for closing the node.
 const NODE: Duration = Duration::from_secs(1);
-/// For taking back what callers have left, after their retries have had their time.
+/// The time allowed for withdrawing the claims of disconnected callers, once their retry window has passed.
 const WITHDRAWALS: Duration = Duration::from_secs(3);
+/// The most of the grace period that is reserved for the process to exit.
 const PROCESS: Duration = Duration::from_millis(600);
 
-/// What peers say to a node that was taken out.
+/// Part of the stop reason that peers send to a removed member.
 const REMOVED: &str = "removed from the cluster";
 
-/// Why a server ended other than by being asked to. `Display` says what to do.
+/// Why a server failed to start or stopped unexpectedly. `Display` says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     #[error("{0}")]
@@ -47,7 +48,7 @@ pub enum RunError {
     Listen { address: SocketAddr, reason: std::io::Error },
     #[error("cannot listen for metrics on {address}: {reason}: see --metrics-listen")]
     MetricsListen { address: SocketAddr, reason: std::io::Error },
-    #[error("cannot listen for clients of etcd on {address}: {reason}: see --etcd-listen")]
+    #[error("cannot listen for etcd clients on {address}: {reason}: see --etcd-listen")]
     EtcdListen { address: SocketAddr, reason: std::io::Error },
     #[error("{0}")]
     Tls(#[from] coracle_raft::network::tls::TlsError),
@@ -55,7 +56,7 @@ pub enum RunError {
     Start(#[from] StartError),
     #[error("cannot join the cluster: {0}")]
     Join(String),
-    #[error("cannot found a closed cluster: {0}")]
+    #[error("cannot bootstrap a cluster with authentication: {0}")]
     Closing(String),
     #[error("the node stopped by itself: {0}")]
     Stopped(Arc<str>),
@@ -76,7 +77,7 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> R
     do_without_huge_pages();
     let (mut shutdown, mut signals) = (pin!(shutdown), Signals::listen());
     let systemd = Systemd::of(&config);
-    // Who waits to be admitted can be stopped, too.
+    // A node that is waiting to join must react to signals too.
     let server = tokio::select! {
         biased;
         () = &mut shutdown => return Ok(()),
@@ -93,7 +94,7 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> R
             systemd.ended(&reason);
             tracing::error!(%reason, "the node stopped by itself");
             server.cut().await;
-            // That is as somebody wanted it: nothing shall start this node again.
+            // Removal was intentional, so exit successfully: a supervisor must not restart this node.
             return if reason.contains(REMOVED) { Ok(()) } else { Err(RunError::Stopped(reason)) };
         }
     }
@@ -103,13 +104,14 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> R
     Ok(())
 }
 
-/// The kernel clears a page when it is first touched, in one go, and 2 MiB of it take up to five milliseconds on a
-/// virtual machine: nobody else on that core runs meanwhile, and a request passes all of them. Said of the whole process,
-/// and of what the allocator has asked for already.
+/// Disables transparent huge pages for the whole process, including memory that the allocator has already requested.
+///
+/// The kernel zeroes a page on first touch without interruption, which for 2 MiB takes up to five milliseconds on a
+/// virtual machine. Nothing else runs on that core meanwhile, and a request passes through all of the node's threads.
 fn do_without_huge_pages() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::warn!(%error, "huge pages could not be switched off: some requests take milliseconds longer");
+        tracing::warn!(%error, "cannot disable transparent huge pages: some requests may take a few milliseconds longer");
     }
 }
 
@@ -121,14 +123,14 @@ pub struct Server {
     listening: Listening,
     export: Option<Export>,
     reload: Reload,
-    /// They keep the data directory locked for as long as they live.
+    /// Background tasks. They keep the data directory locked until they end.
     tasks: JoinSet<()>,
-    /// Open until the node is closed.
+    /// The metrics port, which stays open until the node is closed.
     _probes: Option<Probes>,
 }
 
 impl Server {
-    /// Open the ports, the data directory, the node, in this order, so that what is wrong shows before anything is
+    /// Opens the ports, the data directory and the node, in this order, so that errors surface before anything is
     /// changed.
     ///
     /// # Errors
@@ -195,25 +197,28 @@ impl Server {
         Ok(Self { node, edge, address, listening, export, reload, tasks, _probes: probes })
     }
 
-    /// What SIGHUP does: files that others replace are read or opened anew.
+    /// Handles SIGHUP by reloading the credential files.
     fn reopen(&self) {
         self.reload.now();
     }
 
-    /// Where clients connect; the real port if port 0 was asked for.
+    /// The address of the client port. If port 0 was configured, this has the assigned port.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The node behind it.
+    /// The server's Raft node.
     #[must_use]
     pub fn node(&self) -> &Node {
         &self.node
     }
 
-    /// Refuse readiness, hand over leadership, say `bye`, answer what waits, let requests finish, close the node. All
-    /// within delay and grace, whatever the disk does: what was acknowledged is safe already.
+    /// Stops gracefully: fails readiness checks, hands over leadership, sends `bye` on streams, responds to waiting
+    /// requests, lets running requests finish, and closes the node.
+    ///
+    /// This ends within `--shutdown-delay` plus `--shutdown-grace` even if the disk stalls, because acknowledged writes
+    /// are already durable.
     pub async fn stop(self) {
         self.stop_or_hurry(std::future::pending()).await;
     }
@@ -237,7 +242,7 @@ impl Server {
         let end = tokio::select! {
             () = in_order => end,
             () = hurry => {
-                tracing::warn!("stopping at once: running requests are cut");
+                tracing::warn!("stopping at once: running requests are aborted");
                 self.edge.drain();
                 end.min(Instant::now() + NODE)
             }
@@ -250,12 +255,12 @@ impl Server {
         match closed {
             Ok(()) => tracing::info!("stopped"),
             Err(_) => {
-                tracing::warn!("stopped without a last checkpoint: the next start reads more of the log");
+                tracing::warn!("stopped without a final checkpoint: the next start replays more of the log");
             }
         }
     }
 
-    /// The node is gone already: only say so.
+    /// Drains clients and flushes spans after the node has already stopped.
     async fn cut(self) {
         self.edge.drain();
         self.listening.close(Duration::from_secs(1)).await;
@@ -263,14 +268,14 @@ impl Server {
     }
 }
 
-/// Make another voter the leader, if this node leads and one can.
+/// Transfers leadership to another voter, if this node is the leader and a voter can take over.
 async fn hand_over(node: &Node, within: Duration) {
     if let Err(error) = node.let_another_lead(Instant::now() + within).await {
         tracing::warn!(?error, "leadership could not be handed over");
     }
 }
 
-/// The port for health and metrics, if there shall be one.
+/// Opens the port for health checks and metrics, if `--metrics-listen` is set.
 async fn probes(config: &Config) -> Result<Option<Probes>, RunError> {
     let Some(address) = config.metrics_listen else { return Ok(None) };
     let failed = |reason| RunError::MetricsListen { address, reason };
@@ -284,11 +289,11 @@ async fn etcd_listener(config: &Config) -> Result<Option<TcpListener>, RunError>
     let Some(address) = config.etcd_listen else { return Ok(None) };
     let failed = |reason| RunError::EtcdListen { address, reason };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
-    tracing::info!(listen = %listener.local_addr().map_err(failed)?, "a further port for clients of etcd");
+    tracing::info!(listen = %listener.local_addr().map_err(failed)?, "serving an additional client port for etcd clients");
     Ok(Some(listener))
 }
 
-/// The protocols of etcd come by the connections of HTTP.
+/// Hands a request to the etcd APIs if it is for one of them. They share the HTTP server's connections.
 fn etcd(request: &coracle_http::Request) -> Option<Visit> {
     let route = coracle_etcd::route(request)?;
     Some(Visit {
@@ -320,7 +325,8 @@ fn options(config: &Config, member: Member, start: Start) -> Options {
     options
 }
 
-/// Past its memory a process is ended, long before the quota refuses anything.
+/// Warns if the quota needs more memory than there is. The process would be killed long before the quota rejects a
+/// write.
 fn check_quota(config: &Config, node: &Node) {
     let wishes = config.is_given("quota");
     let quota = if wishes { config.quota.0 } else { node.status().settings.quota_bytes };
@@ -331,12 +337,12 @@ fn check_quota(config: &Config, node: &Node) {
             quota,
             memory = available,
             enough = memory::quota(available),
-            "the quota may need more memory than this node has: give it more, or lower the quota by `coracle cluster set --quota` or by the flags of all nodes"
+            "the quota may need more memory than this node has: add memory, or lower the quota with `coracle cluster set --quota` or with --quota on all nodes"
         );
     }
 }
 
-/// Whoever starts with one node finds the way on in its log.
+/// Logs how to add members, if this is a single-node cluster that was started without `--join` or `--initial-cluster`.
 fn say_how_to_grow(config: &Config, node: &Node, client: &str) {
     let is_told_of_others = !config.join.is_empty() || !config.initial_cluster.0.is_empty();
     if node.members().len() > 1 || is_told_of_others {
@@ -344,7 +350,7 @@ fn say_how_to_grow(config: &Config, node: &Node, client: &str) {
     }
     if config.listen.ip().is_loopback() || config.peer_listen.ip().is_loopback() {
         tracing::info!(
-            "a cluster of one, for this machine: others can join once it is started with --listen and --peer-listen and an address of this machine"
+            "single-node cluster, reachable only from this machine: to let other nodes join, set --listen and --peer-listen to an address of this machine"
         );
     } else {
         let here = if config.listen.ip().is_unspecified() {
@@ -352,7 +358,9 @@ fn say_how_to_grow(config: &Config, node: &Node, client: &str) {
         } else {
             client.to_owned()
         };
-        tracing::info!("a cluster of one: `coracle serve --join {here}` on another machine adds a member");
+        tracing::info!(
+            "single-node cluster: to add a member, run `coracle serve --join {here}` on another machine"
+        );
     }
 }
 

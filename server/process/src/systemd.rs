@@ -1,9 +1,10 @@
-//! What a node tells the service manager that has started it: the datagrams of `sd_notify(3)`.
+//! Reports readiness and status to the service manager with the datagrams of `sd_notify(3)`.
 //!
-//! A node is ready when a linearizable read has worked and it has rejoined, so that a restart is over when the next member may go. A founder
-//! with an empty directory cannot wait for that: whoever starts it may start the others afterwards (ADR 0027).
+//! A node is ready once a linearizable read has succeeded and it has rejoined the cluster. When a restart returns, it
+//! is therefore safe to restart the next member. An initial member with an empty directory is ready immediately,
+//! because the operator may start the other members only afterwards (ADR 0027).
 //!
-//! Nothing waits for the manager: what it has no room for is said again.
+//! Sending never blocks. A message that the manager's socket cannot take is sent again later.
 
 use std::convert::Infallible;
 use std::ffi::OsStr;
@@ -17,17 +18,17 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::Config;
 use crate::home::Home;
 
-/// Names the socket of the manager.
+/// The environment variable that names the service manager's socket.
 pub const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
-/// Between two looks at the node.
+/// The interval between checks of the node's status.
 const LOOK: Duration = Duration::from_secs(1);
-/// How long the manager shall wait for the next word of a node that starts, and beyond the end of a stop.
+/// The timeout extension that a starting node requests with each message, and the margin added to the time for a stop.
 const PATIENCE: Duration = Duration::from_mins(1);
 /// The manager drops a datagram of more than 4 096 bytes.
 const STATUS_BYTES: usize = 2048;
 
-/// Says nothing if no manager listens.
+/// Sends notifications to the service manager. Does nothing if there is none.
 pub struct Systemd {
     socket: Option<(UnixDatagram, SocketAddr)>,
     is_founding: bool,
@@ -35,13 +36,13 @@ pub struct Systemd {
 }
 
 impl Systemd {
-    /// Before the node has touched its directory.
+    /// Call this before the node initializes its data directory.
     pub fn of(config: &Config) -> Self {
         let name = std::env::var_os(NOTIFY_SOCKET).filter(|name| !name.is_empty());
         let socket = name.and_then(|name| {
             open(&name)
                 .inspect_err(
-                    |error| tracing::warn!(%error, ?name, "{NOTIFY_SOCKET} leads to no service manager"),
+                    |error| tracing::warn!(%error, ?name, "cannot reach a service manager at {NOTIFY_SOCKET}"),
                 )
                 .ok()
         });
@@ -53,7 +54,7 @@ impl Systemd {
         }
     }
 
-    /// While the node loads its data or asks to be admitted, however long that takes.
+    /// Keeps extending the start timeout while the node loads its data or waits to join.
     pub async fn starting(&self) -> Infallible {
         while self.socket.is_some() {
             self.say(&more_time(PATIENCE), "starting");
@@ -62,7 +63,7 @@ impl Systemd {
         std::future::pending().await
     }
 
-    /// That the node is ready, once it is, and from then on what becomes of it.
+    /// Reports readiness once the node is ready, and then every change of its status.
     pub async fn running(&self, node: &Node) -> Infallible {
         let (mut is_ready, mut said) = (false, String::new());
         while self.socket.is_some() {
@@ -94,17 +95,17 @@ impl Systemd {
         std::future::pending().await
     }
 
-    /// With the time that the settings allow for it, whatever the unit says.
+    /// Reports shutdown, and extends the unit's stop timeout to cover `--shutdown-delay` and `--shutdown-grace`.
     pub fn stopping(&self) {
         self.say(&format!("STOPPING=1\n{}", more_time(self.stop_within + PATIENCE)), "stopping");
     }
 
-    /// Why the node ends by itself. The manager shows it as long as the unit is down.
+    /// Reports why the node is exiting unexpectedly. The manager shows this status while the unit is down.
     pub fn ended(&self, reason: &impl std::fmt::Display) {
         self.say("", &reason.to_string());
     }
 
-    /// Whether it was taken.
+    /// Sends one notification. Returns whether the socket accepted it.
     fn say(&self, lines: &str, status: &str) -> bool {
         self.socket.as_ref().is_some_and(|(socket, address)| {
             socket.send_to_addr(message(lines, status).as_bytes(), address).is_ok()
@@ -119,7 +120,8 @@ fn open(name: &OsStr) -> io::Result<(UnixDatagram, SocketAddr)> {
         [b'@', name @ ..] => <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?,
         _ => return Err(io::Error::other("neither an absolute path nor an abstract name")),
     };
-    // Only to see that somebody is there. Each message is addressed anew, because a manager may make its socket again.
+    // Connect only to check that the socket exists. Each message is addressed separately, because a manager may
+    // recreate it.
     UnixDatagram::unbound()?.connect_addr(&address)?;
     let socket = UnixDatagram::unbound()?;
     socket.set_nonblocking(true)?;
@@ -130,7 +132,7 @@ fn more_time(time: Duration) -> String {
     format!("EXTEND_TIMEOUT_USEC={}\n", time.as_micros())
 }
 
-/// A status is one line, or the rest of it would be taken for further assignments.
+/// Builds a datagram. The status must be one line, or its other lines would be parsed as further assignments.
 fn message(lines: &str, status: &str) -> String {
     let status = status[..status.floor_char_boundary(STATUS_BYTES)].replace(char::is_control, " ");
     format!("{lines}STATUS={status}\n")

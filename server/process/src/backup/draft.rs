@@ -1,4 +1,5 @@
-//! A backup that has not got its name yet. Whatever has that name stays until this one is whole and on the disk.
+//! Writes a backup to a temporary file. An existing file of the final name is replaced only once the new one is
+//! complete and synced.
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -17,9 +18,10 @@ use super::intake::{Taken, pass_on};
 
 const PREFIX: &str = ".coracle-snapshot-";
 const SUFFIX: &str = ".partial";
-/// Synced at its end only, a gigabyte would stand in the disk's queue before the next fsync of a node's log.
+/// Bytes written between syncs. With one sync at the end, a gigabyte could queue ahead of the next fsync of a node's
+/// log.
 const UNSYNCED_BYTES: usize = 2 << 20;
-/// An empty draft that is younger may be about to be locked.
+/// An empty temporary file younger than this is not removed, because its writer may be about to lock it.
 const YOUNG: Duration = Duration::from_mins(1);
 
 /// A hidden file of mode 0600, locked while it is written. Dropping it removes the file.
@@ -30,17 +32,17 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Begin one in `dir`. Those that killed processes have left there go.
+    /// Creates a temporary file in `dir`, and removes those that killed processes have left there.
     ///
     /// # Errors
-    /// Nothing can be written there.
+    /// The directory is not writable.
     pub async fn begin(dir: &Path) -> Result<Self, Error> {
         let dir = dir.to_owned();
         world::aside(move || {
             let file = tempfile::Builder::new().prefix(PREFIX).suffix(SUFFIX).tempfile_in(&dir);
-            // Its own words name a file that nobody has asked for.
+            // Keep only the error's kind: its message names the temporary file, which means nothing to the user.
             let file = file.map_err(|error| Error::file("write into", &dir)(error.kind().into()))?;
-            // Where there are no locks, nothing is swept either.
+            // If the file system has no locks, abandoned files cannot be told from active ones, so none is removed.
             if file.as_file().try_lock().is_ok() {
                 sweep(&dir);
             }
@@ -49,10 +51,10 @@ impl Draft {
         .await
     }
 
-    /// Write a backup into it, checked and synced.
+    /// Writes a backup to the file, checks it and syncs it.
     ///
     /// # Errors
-    /// See [`pass_on`].
+    /// See [`copy_checked`].
     pub async fn fill<E: Display>(
         &self,
         pieces: impl Stream<Item = Result<Bytes, E>>,
@@ -62,15 +64,15 @@ impl Draft {
         pass_on(pieces, Paced { file, unsynced: 0 }, &self.dir, taken).await
     }
 
-    /// Give it its name in the same directory, durably.
+    /// Durably renames the file to `path`, which must be in the same directory.
     ///
     /// # Errors
-    /// As the file system says.
+    /// The rename or the sync of the directory fails.
     pub async fn name(self, path: PathBuf) -> Result<(), Error> {
         world::aside(move || {
             self.file.persist(&path).map_err(|failed| Error::file("rename to", &path)(failed.error))?;
             match File::open(&self.dir).and_then(|dir| dir.sync_all()) {
-                // Some mounts of other machines cannot, and a drop box cannot be read.
+                // Some network mounts cannot sync a directory, and a write-only directory cannot be opened.
                 Err(error) if !is_unable(&error) => Err(Error::file("sync", &self.dir)(error)),
                 _ => Ok(()),
             }
@@ -84,7 +86,7 @@ fn is_unable(error: &io::Error) -> bool {
     matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported)
 }
 
-/// Remove the drafts that nobody writes any more.
+/// Removes the temporary files that no process is writing any more.
 fn sweep(dir: &Path) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let name = entry.file_name();
@@ -102,7 +104,7 @@ fn sweep(dir: &Path) {
     }
 }
 
-/// A file that is synced as it is written, and wholly when it is flushed.
+/// A file that is synced periodically while it is written, and completely on `flush`.
 struct Paced {
     file: File,
     unsynced: usize,
@@ -113,7 +115,7 @@ impl Write for Paced {
         if self.unsynced >= UNSYNCED_BYTES {
             self.file.sync_data()?;
             self.unsynced = 0;
-            // Nobody reads it soon: its pages would push those of the node's database out of the system's cache.
+            // The file will not be read soon, and its pages would evict the node's database from the page cache.
             #[cfg(target_os = "linux")]
             let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
         }

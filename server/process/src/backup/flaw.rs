@@ -1,4 +1,4 @@
-//! What is wrong with bytes that should be a backup, in words for whoever has the file.
+//! Diagnoses a file that is not a valid backup, with advice for the operator.
 
 use std::io::Read;
 use std::path::Path;
@@ -9,19 +9,21 @@ use coracle_store::{LoadError, Table};
 
 use super::Error;
 
-/// See the module.
+/// Why a file is not a valid backup.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
-    #[error("not a snapshot of Coracle: {0}")]
+    #[error("not a Coracle snapshot: {0}")]
     Foreign(&'static str),
-    #[error("truncated: it ends before its footer, as after a broken download or copy")]
+    #[error(
+        "truncated: the file ends before its footer, probably because a download or copy was interrupted"
+    )]
     Truncated,
     #[error("damaged: {reason} offset={offset}")]
     Damaged { reason: String, offset: u64 },
     #[error("damaged: {0}")]
     Rows(String),
     #[error(
-        "written by a newer version of Coracle, which it takes to read it {what}={found} newest_known={known}"
+        "written by a newer version of Coracle; use that version to read it {what}={found} newest_known={known}"
     )]
     Newer { what: &'static str, found: u32, known: u32 },
 }
@@ -39,12 +41,12 @@ impl Flaw {
     }
 }
 
-/// The magic number of etcd's database format, bbolt, and its offset behind the header of the first page.
+/// The magic number of etcd's database format, bbolt, and its offset, which is after the header of the first page.
 const BBOLT: ([u8; 4], usize) = (0xED0C_DAED_u32.to_le_bytes(), 16);
 const OF_ETCD: &str = "it is a snapshot in etcd's format, as `etcdctl snapshot save` writes: `coracle import-etcd FILE` copies \
     its keys into a running cluster, and with --dry-run checks it. Use `coracle snapshot save` for complete backups";
 
-/// How files begin that are easily taken for a backup.
+/// The signatures of files that are easily mistaken for a backup.
 const OTHERS: &[(&[u8], &str)] = &[
     (b"\x1f\x8b", "it is compressed with gzip: `gunzip` it first"),
     (b"\x28\xb5\x2f\xfd", "it is compressed with zstd: `unzstd` it first"),
@@ -52,12 +54,12 @@ const OTHERS: &[(&[u8], &str)] = &[
     (b"BZh", "it is compressed with bzip2: `bunzip2` it first"),
     (b"PK\x03\x04", "it is a zip archive: `unzip` it first"),
     (b"age-encr", "it is encrypted with age: decrypt it first"),
-    (b"{", "it is JSON, such as the refusal that curl saves without --fail"),
-    (b"<", "it is HTML or XML, such as the page of a proxy"),
+    (b"{", "it is JSON, such as the error response that curl saves without --fail"),
+    (b"<", "it is HTML or XML, such as a proxy's error page"),
     (b"redb", "it is the checkpoint of a data directory: `coracle recover` reads those"),
 ];
 
-/// [`snapshot::survey`], in these words.
+/// Runs [`snapshot::survey`], and reports an invalid file as an [`InvalidBackup`].
 pub(super) fn survey(
     mut bytes: impl Read,
     name: &Path,

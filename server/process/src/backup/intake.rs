@@ -1,4 +1,4 @@
-//! The pieces of a backup on their way to where they are written, checked as they pass.
+//! Copies a stream of backup chunks to a writer, and checks the backup as it passes through.
 
 use std::fmt::Display;
 use std::io::{self, Read, Write};
@@ -14,16 +14,18 @@ use tokio::sync::mpsc;
 
 use super::{Error, flaw};
 
-/// Pieces that wait for the thread.
+/// Maximum number of chunks queued for the writer thread.
 const AHEAD: usize = 16;
 
-/// Bytes of keys and values that have passed, before compression; for whoever shows progress.
+/// A progress counter: the uncompressed bytes of keys and values copied so far.
 pub type Taken = Arc<AtomicU64>;
 
-/// Write all pieces to `out` and flush it, on a thread that gives way: a node may run on this machine. `name` is for errors.
+/// Writes all chunks to `out` and flushes it. `name` appears in errors.
+///
+/// The work runs on a low-priority thread, because a node may be running on this machine.
 ///
 /// # Errors
-/// They are not one whole backup, or cannot be written. What `out` has got by then is none.
+/// The chunks are not one complete backup, or cannot be written. What `out` has received is then not a valid backup.
 pub async fn pass_on<E: Display>(
     pieces: impl Stream<Item = Result<Bytes, E>>,
     out: impl Write + Send + 'static,
@@ -50,7 +52,7 @@ pub async fn pass_on<E: Display>(
     let fed = async move {
         let mut pieces = std::pin::pin!(pieces);
         while let Some(piece) = pieces.next().await {
-            // The thread has found something wrong, and says what.
+            // If the send fails, the thread has found an error, and returns it below.
             if sender.send(piece.map_err(|error| Error::Source(error.to_string()))?).await.is_err() {
                 break;
             }
@@ -62,10 +64,10 @@ pub async fn pass_on<E: Display>(
     checked.map_err(Error::file("start a thread", name))?
 }
 
-/// Writes each piece as it is read.
+/// A reader that writes each chunk to `out` as it is read.
 struct Tee<W> {
     pieces: mpsc::Receiver<Bytes>,
-    /// What is left of the last one.
+    /// The unread rest of the current chunk.
     piece: Bytes,
     out: W,
     unwritten: Option<io::Error>,

@@ -1,8 +1,8 @@
-//! Which backups in a directory are earlier states of the same cluster incarnation (ADR 0034).
+//! Determines which backups in a directory are earlier states of the same cluster incarnation (ADR 0034).
 //!
-//! The cluster id is not enough: a cluster that is bootstrapped again from the same member list and token has the same id.
-//! From level 7 on, a backup names its incarnation. For the others the evidence is that, in one history, the revision never
-//! falls as log time passes.
+//! The cluster id is not enough: a cluster that is bootstrapped again from the same member list and token has the same
+//! id. From feature level 7 on, a backup records its incarnation. Older backups are classified by the rule that, within
+//! one history, the revision never decreases as log time passes.
 
 use coracle_raft::snapshot::Head;
 use coracle_store::{Incarnation, Revision, Store, Timestamp};
@@ -10,7 +10,7 @@ use coracle_store::{Incarnation, Revision, Store, Timestamp};
 /// The state that a backup or a node has, as far as rotation needs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct State {
-    /// With the revision at which it was set.
+    /// The incarnation, and the revision at which it was set.
     pub incarnation: Option<(Incarnation, Revision)>,
     /// Log time.
     pub time: Timestamp,

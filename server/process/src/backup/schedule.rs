@@ -1,8 +1,8 @@
-//! The backups that a node saves by itself.
+//! Saves a node's periodic backups (`--snapshot-dir`).
 //!
-//! The directory is the memory: the next one is due by the newest that is there. So restarts neither put it off nor push the
-//! others out. Among nodes that share a directory, the one that saved the newest backup saves the next. The others wait a
-//! little longer, and take over if it does not.
+//! The schedule is derived from the newest backup in the directory, so a restart neither delays the next backup nor
+//! rotates out the others. Among nodes that share a directory, the one that saved the newest backup saves the next. The
+//! others wait a little longer, and take over if it does not.
 
 use std::num::NonZero;
 use std::path::PathBuf;
@@ -16,12 +16,12 @@ use super::Taken;
 use super::lineage::State;
 use super::shelf::{Backup, Foreign, Shelf, lineage, now};
 
-/// After a failure; and so long a node that starts waits for its cluster before that counts as one.
+/// The delay after a failed backup. A starting node also waits this long for a leader before its first attempt.
 const RETRY: Duration = Duration::from_mins(1);
-/// The longest time that a node leaves to the one that saved the newest backup.
+/// The longest time that a node waits for the node that saved the newest backup before it takes over.
 const TAKEOVER: Duration = Duration::from_mins(1);
 
-/// Save backups until the node drains, if it is set up for that.
+/// Starts a task that saves backups until the node drains, if `--snapshot-dir` is set.
 pub(crate) fn start(app: &App) {
     let Some(dir) = app.config.snapshot_dir.clone() else { return };
     let (app, shelf) = (app.clone(), Shelf { dir, keep: NonZero::new(app.config.snapshot_keep) });
@@ -67,7 +67,7 @@ async fn run(app: &App, shelf: &Shelf) {
                 tracing::info!(file = %file.display(), bytes, took = ?began.elapsed(), "backup saved");
                 app.backups.last_success.store(now(), Ordering::Relaxed);
                 last_saved = Some(file);
-                // Whoever carries the files away at once does not get more of them.
+                // Wait a full period, even if another program moves the file out of the directory immediately.
                 sleep(every).await;
             }
             Ok(None) => tracing::debug!("backup discarded: another node has saved one in the meantime"),
@@ -84,7 +84,7 @@ fn state(app: &App) -> State {
     backup::inspect(app, |store| State::from(store))
 }
 
-/// The last backup that was saved of this node's incarnation. Updates the metric.
+/// The most recently saved backup of this node's incarnation. Updates the metric.
 fn newest<'a>(app: &App, backups: &'a [Backup], every: Duration) -> Option<&'a Backup> {
     // Another node's clock may be a little ahead. A time far in the future does not say when a backup was saved.
     let latest = now() + TAKEOVER.min(every).as_secs();

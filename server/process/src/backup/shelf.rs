@@ -1,7 +1,7 @@
-//! A directory of backups in rotation, named `coracle-CLUSTER-TIME-rREVISION.snap`.
+//! Names and rotates the backups in a directory. They are named `coracle-CLUSTER-TIME-rREVISION.snap`.
 //!
-//! A file is deleted only after a good new backup, only if it has such a name, and only if its contents show that it is an
-//! earlier state of the same incarnation ([`Lineage`]). A file that cannot be read stays.
+//! A file is deleted only after a good new backup, only if it has such a name, and only if its contents show that it is
+//! an earlier state of the same incarnation ([`Lineage`]). A file that cannot be read stays.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, BufReader};
@@ -21,20 +21,20 @@ use super::{Draft, Error};
 const LOCK_ATTEMPTS: usize = 100;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
-/// See the module.
+/// A directory of backups, with its retention count.
 #[derive(Debug, Clone)]
 pub struct Shelf {
     pub dir: PathBuf,
-    /// How many stay; `None`: all.
+    /// The number of backups to keep. `None` keeps all of them.
     pub keep: Option<NonZero<usize>>,
 }
 
-/// The result of [`Shelf::put`].
+/// The result of [`BackupDirectory::put`].
 #[derive(Debug)]
 pub struct Saved {
     pub path: PathBuf,
     pub deleted: Vec<PathBuf>,
-    /// Found during rotation.
+    /// Backups of another history that rotation has found.
     pub foreign: Option<Foreign>,
 }
 
@@ -71,7 +71,7 @@ impl std::fmt::Display for Foreign {
 #[derive(Debug)]
 pub(super) struct Backup {
     pub path: PathBuf,
-    /// In seconds of the Unix epoch.
+    /// When it was saved, in seconds since the Unix epoch.
     pub saved: u64,
     state: State,
 }
@@ -87,10 +87,10 @@ fn state_in(path: &Path, cluster: u128) -> Option<State> {
     (position.cluster == cluster).then(|| State::from(&head))
 }
 
-/// What a name says; older ones are less.
+/// The parts of a backup's file name. Older backups sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Label {
-    /// When it was saved, in seconds of the Unix epoch.
+    /// When it was saved, in seconds since the Unix epoch.
     saved: u64,
     revision: u64,
 }
@@ -109,16 +109,16 @@ impl Label {
     }
 }
 
-/// Seconds of the Unix epoch.
+/// The current time in seconds since the Unix epoch.
 pub(super) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 impl Shelf {
-    /// Begin a backup. The directory is made if need be, for its owner alone.
+    /// Creates the temporary file for a backup. A missing directory is created with mode 0700.
     ///
     /// # Errors
-    /// Nothing can be written there.
+    /// The directory cannot be created or is not writable.
     pub async fn draft(&self) -> Result<Draft, Error> {
         let dir = self.dir.clone();
         let made = world::aside(move || DirBuilder::new().recursive(true).mode(0o700).create(dir)).await;
@@ -126,10 +126,10 @@ impl Shelf {
         Draft::begin(&self.dir).await
     }
 
-    /// Give a filled draft its name, and delete the earlier backups that exceed `keep`.
+    /// Gives a completed backup its final name, and deletes the earlier backups that exceed `keep`.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Renaming, listing or deleting a file fails.
     pub async fn put(&self, draft: Draft, contents: &Contents) -> Result<Saved, Error> {
         let (cluster, state, this) = (contents.position.cluster, State::from(&contents.head), self.clone());
         let path = world::aside(move || this.free_path(cluster, &state)).await;
@@ -138,7 +138,7 @@ impl Shelf {
         world::aside(move || this.rotate(cluster, &state, path)).await
     }
 
-    /// As [`Self::put`], unless another node has saved a backup since `known` was listed. Then the draft is discarded.
+    /// Like [`Self::put`], but discards the backup if another node has saved one since `known` was listed.
     pub(super) async fn put_unless_saved(
         &self,
         draft: Draft,
@@ -157,7 +157,7 @@ impl Shelf {
         self.put(draft, contents).await.map(Some)
     }
 
-    /// As [`Self::list`]; none if the directory cannot be read.
+    /// Like [`Self::list`], but empty if the directory cannot be read.
     pub(super) async fn backups(&self, cluster: u128) -> Vec<Backup> {
         let this = self.clone();
         world::aside(move || this.list(cluster)).await.unwrap_or_default()
@@ -193,7 +193,7 @@ impl Shelf {
         }
     }
 
-    /// The new backup at `path` stays, whatever a clock has done.
+    /// Deletes surplus backups. The new backup at `path` is always kept, even if a clock has gone backwards.
     fn rotate(&self, cluster: u128, state: &State, path: PathBuf) -> Result<Saved, Error> {
         let Some(keep) = self.keep else { return Ok(Saved { path, deleted: Vec::new(), foreign: None }) };
         let mut backups = self.list(cluster).map_err(Error::file("list", &self.dir))?;

@@ -1,4 +1,5 @@
-//! What a node writes before it founds a cluster that is closed from the start: peer secret, token, request.
+//! Writes the files that a node needs to bootstrap a cluster with authentication enabled: the peer secret, the admin
+//! token and the request to install it.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -12,7 +13,7 @@ use coracle_host::Config;
 use super::request::{self, Request, write_private};
 use crate::home::Home;
 
-/// The founder that draws the token, if none was given one.
+/// The name of the initial member that generates the token if no member was given one.
 fn first(config: &Config) -> &str {
     config.initial_cluster.0.iter().map(|founder| founder.name.as_str()).min().unwrap_or(&config.name)
 }
@@ -21,21 +22,22 @@ fn founds(home: &Home, config: &Config) -> bool {
     matches!(home, Home::New) && config.join.is_empty()
 }
 
-/// The token in a file, if there is such a file.
+/// Reads the access token in a file. Returns `None` if the file does not exist.
 pub fn token_in(file: &Path) -> Result<Option<Secret>, String> {
     if is_misplaced(&file.to_string_lossy()) {
-        return Err("a token stands where the name of its file should".to_owned());
+        return Err("expected the path of a token file, but the value is itself a token".to_owned());
     }
     match File::open(file).and_then(Secret::read_token) {
         Ok(token) if token.is_token() => Ok(Some(token)),
-        Ok(_) => Err("it does not have the form of those that `coracle token draw` makes".to_owned()),
+        Ok(_) => Err("its content is not in the format that `coracle token draw` generates".to_owned()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error.to_string()),
     }
-    .map_err(|why| format!("no token in the file: {why} path={}", file.display()))
+    .map_err(|why| format!("cannot read a token from the file: {why} path={}", file.display()))
 }
 
-/// Let `--default-peer-secret-file` count where it can. A cluster that is there without it stays as it is.
+/// Uses `--default-peer-secret-file` if no other peer authentication is set, and generates the file for a new
+/// single-node cluster. An existing cluster without the file is not changed.
 pub fn settle_peer_secret(home: &Home, config: &mut Config) -> Result<(), String> {
     let has_proof = config.peer_secret_file.is_some() || config.peer_tls_cert.is_some();
     let Some(file) = config.default_peer_secret_file.clone().filter(|_| !has_proof) else { return Ok(()) };
@@ -45,23 +47,21 @@ pub fn settle_peer_secret(home: &Home, config: &mut Config) -> Result<(), String
         }
         if config.initial_cluster.0.len() > 1 {
             return Err(format!(
-                "the founders need one secret: make it by `coracle cert secret FILE`, and give it to each as {} or by --peer-secret-file. An empty --default-peer-secret-file leaves the port for peers open",
+                "the initial members need a shared peer secret: create it with `coracle cert secret FILE`, and give it to each member as {} or with --peer-secret-file. To leave the peer port unauthenticated, set --default-peer-secret-file to an empty value",
                 file.display()
             ));
         }
         let secret = coracle_tls::Secret::draw().map_err(|error| error.0)?;
         make_room(config, &file, "peer.secret")?;
         write_private(&file, &secret, None).map_err(|error| unwritten(&file, &error))?;
-        tracing::info!(
-            "a secret for peers was drawn: each node that joins needs a copy of {}",
-            file.display()
-        );
+        tracing::info!("generated a peer secret: each node that joins needs a copy of {}", file.display());
     }
     config.peer_secret_file = Some(file);
     Ok(())
 }
 
-/// The last step before a new directory becomes a node's. It can be repeated, with other settings too.
+/// Writes the request for the first admin token. This is the last step before a new data directory is initialized, and
+/// it can be repeated, even with different settings.
 pub fn leave_request(home: &Home, config: &Config) -> Result<(), String> {
     let data = &config.data;
     let Some(file) = config.admin_token_file.as_deref().filter(|_| founds(home, config)) else {
@@ -71,7 +71,10 @@ pub fn leave_request(home: &Home, config: &Config) -> Result<(), String> {
         return Ok(());
     };
     if config.hold_level {
-        return Err("a new cluster cannot be closed with --hold-level: leave that out".to_owned());
+        return Err(
+            "--admin-token-file cannot be combined with --hold-level for a new cluster: remove --hold-level"
+                .to_owned(),
+        );
     }
     let given = token_in(file)?;
     let drawn = (given.is_none() && first(config) == config.name).then(admin::draw);
@@ -85,13 +88,17 @@ pub fn leave_request(home: &Home, config: &Config) -> Result<(), String> {
     drawn.map_or(Ok(()), |token| write_private(file, &token.0, None).map_err(|error| unwritten(file, &error)))
 }
 
-/// Make the data directory, which counts as empty only with files of the `usual` names.
+/// Creates the data directory. A `file` inside it must have the name `usual`, or the directory would not count as
+/// empty.
 fn make_room(config: &Config, file: &Path, usual: &str) -> Result<(), String> {
     let data = &config.data;
     DirBuilder::new().recursive(true).mode(0o700).create(data).map_err(|error| unwritten(data, &error))?;
     let folder = std::path::absolute(file).ok().and_then(|file| file.parent()?.canonicalize().ok());
     if folder.is_some() && folder == data.canonicalize().ok() && !file.ends_with(usual) {
-        return Err(format!("within the data directory this file is called {usual} path={}", file.display()));
+        return Err(format!(
+            "inside the data directory, this file must be named {usual} path={}",
+            file.display()
+        ));
     }
     Ok(())
 }

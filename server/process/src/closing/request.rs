@@ -1,4 +1,4 @@
-//! The file in a data directory that asks the node for an administrator. It holds the hash of a token, never the token.
+//! The file in a data directory that tells the node to install an admin token. It holds only the token's hash.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -16,11 +16,11 @@ pub const FILE: &str = "ADMIN";
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Request {
-    /// Only for a cluster that nobody has used. Until that is decided, the node lets nobody in.
+    /// The request applies only to an unused cluster. Until the node knows whether that is so, it admits no client.
     pub is_founding: bool,
-    /// None at a founder that leaves it to another.
+    /// The token's hash. `None` on an initial member that leaves the token to another member.
     pub digest: Option<[u8; 32]>,
-    /// The token was drawn by this node.
+    /// This node generated the token.
     pub is_drawn: bool,
 }
 
@@ -31,9 +31,9 @@ impl Request {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             found => found?,
         };
-        // A directory may be open to others.
+        // The directory may be writable by other users.
         if !found.is_file() || ![0, geteuid().as_raw()].contains(&found.uid()) {
-            return Err(io::Error::other("it is not a file of the node's user, or of root"));
+            return Err(io::Error::other("it is not a regular file owned by the node's user or by root"));
         }
         Ok(Some(serde_json::from_slice(&fs::read(path)?)?))
     }
@@ -42,7 +42,7 @@ impl Request {
         write_private(&data.join(FILE), &serde_json::to_string(self)?, owner)
     }
 
-    /// Unless another has taken its place.
+    /// Deletes the file, unless another request has replaced this one.
     pub fn remove(&self, data: &Path) -> io::Result<()> {
         if Self::read(data)?.as_ref() == Some(self) {
             fs::remove_file(data.join(FILE))?;
@@ -52,12 +52,13 @@ impl Request {
     }
 }
 
-/// A line, whole or not at all, for its owner alone. The draft has one name, so that a crash leaves nothing for good.
+/// Atomically writes one line to a file of mode 0600. The temporary name is fixed, so a crash leaves no permanent
+/// litter.
 pub fn write_private(path: &Path, line: &str, owner: Option<u32>) -> io::Result<()> {
     let draft = path.with_added_extension("new");
     drop(fs::remove_file(&draft));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
-    // The unit of systemd ends a node that makes this call at all.
+    // The systemd unit's system call filter kills a node that calls `fchown`, even without a change.
     if owner.is_some() {
         std::os::unix::fs::fchown(&file, owner, None)?;
     }
@@ -67,11 +68,11 @@ pub fn write_private(path: &Path, line: &str, owner: Option<u32>) -> io::Result<
     File::open(path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Ask the node of this directory to make `token` that of the administrator, now or at its next start. Root may ask for
-/// any user's node.
+/// Tells the node that owns this data directory to make `token` the admin token, now or at its next start. Root may do
+/// this for any user's node.
 ///
 /// # Errors
-/// It is no node's directory, or not ours to write.
+/// The directory is not a node's data directory, or this user may not write to it.
 pub fn rescue(data: &Path, token: &Secret) -> Result<(), String> {
     let failed = |error: io::Error| {
         format!("{error}: run this as the node's user, or as root data={}", data.display())
@@ -90,7 +91,7 @@ pub fn rescue(data: &Path, token: &Secret) -> Result<(), String> {
     request.write(data, Some(owner)).map_err(failed)
 }
 
-/// Whether the node of this directory has yet to do what it was asked.
+/// Whether the data directory has a request that its node has not applied yet.
 #[must_use]
 pub fn is_asked(data: &Path) -> bool {
     data.join(FILE).exists()

@@ -1,4 +1,4 @@
-//! One request to a node of the cluster to join, and what its failure means to whoever asks.
+//! Sends one HTTP request to a member of the cluster to join, and classifies a failure as temporary or permanent.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,30 +20,30 @@ use coracle_host::addresses;
 
 use super::tls;
 
-/// One address of several must not take the time of the others.
+/// Connect timeout per address, so that one unreachable address does not delay the others for long.
 const CONNECT: Duration = Duration::from_secs(2);
-/// A node that only waits to join itself has its port open, and says nothing.
+/// Timeout of a read. A node that is itself waiting to join accepts connections but does not respond.
 const LOOK: Duration = Duration::from_secs(2);
-/// A change of members may take half a minute.
+/// Timeout of a membership change, which may take half a minute.
 const CHANGE: Duration = Duration::from_secs(40);
 const ANSWER_BYTES: usize = 1024 * 1024;
 
-/// Why there is no answer that helps.
+/// Why a request to the cluster failed.
 #[derive(Debug)]
 pub enum No {
-    /// It passes by itself, or when somebody does what this says.
+    /// The failure may end by itself, or once the operator follows the message.
     Yet(String),
-    /// It is the same every time.
+    /// A retry would fail in the same way.
     Ever(String),
-    /// The node refuses the certificate that was shown, or wants one.
+    /// The member rejects the client certificate, or requires one.
     Unwelcome(String),
-    /// Somebody has this name or address. That may pass, too.
+    /// Another member has this name or address. This may be temporary.
     Taken(String),
-    /// The node hung up without a word.
+    /// The member closed the connection without a response.
     Mute,
 }
 
-/// Who asks: a node that listens for clients, but does not answer yet.
+/// The HTTP client of a joining node, which has bound its client port but does not serve it yet.
 pub struct Asker<'a>(pub &'a Config);
 
 /// `http://host:port/…`
@@ -75,7 +75,8 @@ pub fn address(url: &str) -> String {
 }
 
 impl Asker<'_> {
-    /// The body of a good answer.
+    /// Sends a request and returns the body of a successful response. With TLS, it tries each available client
+    /// certificate.
     pub async fn ask(&self, url: &str, method: &Method, path: &str, body: &Bytes) -> Result<Bytes, No> {
         let url = Url::parse(url);
         if !url.secure {
@@ -103,11 +104,11 @@ impl Asker<'_> {
         let hides = self.0.peer_listen.ip().is_loopback() && self.0.advertise_peer.is_none();
         if method == Method::POST && hides && addresses::is_elsewhere(address).await {
             return Err(No::Ever(format!(
-                "no other machine reaches this node at {}: leave --peer-listen out, or give it an address of this machine",
+                "other machines cannot reach this node at {}: omit --peer-listen, or set it to a non-loopback address of this machine",
                 self.0.peer_listen
             )));
         }
-        // A node takes any address as its name, but not any name: the one that is typed here may be new to it.
+        // A member accepts any IP address in `Host`, but it may not allow the host name in the URL.
         let host = if url.secure { url.authority.to_owned() } else { address.to_string() };
         let request = Request::builder()
             .method(method)
@@ -121,19 +122,21 @@ impl Asker<'_> {
             .body(Full::new(body.clone()))
             .map_err(|error| No::Ever(error.to_string()))?;
         let stream = secure(connector, url, tcp).await?;
-        let late = |_| No::Yet(format!("no answer from {address} in time"));
+        let late = |_| No::Yet(format!("timed out waiting for a response from {address}"));
         let patience = if method == Method::GET { self.0.timing().with_round_trips(LOOK, 4) } else { CHANGE };
         let (status, body) = timeout(patience, exchange(stream, request)).await.map_err(late)??;
         if (200..300).contains(&status) { Ok(body) } else { Err(refused(&Problem::parse(status, &body))) }
     }
 
-    /// The header that says who asks. Its file is read each time, for whoever mends it meanwhile.
+    /// The `Authorization` header. The token file is read on every request, so that an operator can fix it in the
+    /// meantime.
     fn token(&self) -> Result<Option<HeaderValue>, No> {
         let (given, usual) = (self.0.join_token_file.as_ref(), self.0.admin_token_file.as_ref());
         let Some(file) = given.or(usual) else { return Ok(None) };
         let Some(token) = crate::closing::token_in(file).map_err(No::Ever)? else {
-            let absent =
-                |file: &PathBuf| No::Ever(format!("--join-token-file is not there path={}", file.display()));
+            let absent = |file: &PathBuf| {
+                No::Ever(format!("--join-token-file does not exist path={}", file.display()))
+            };
             return given.map(absent).map_or(Ok(None), Err);
         };
         let header = HeaderValue::try_from(format!("Bearer {}", token.0));
@@ -142,10 +145,10 @@ impl Asker<'_> {
         Ok(Some(header))
     }
 
-    /// To the first address that takes the connection.
+    /// Connects to the first resolved address that accepts, skipping this node's own.
     async fn connect(&self, address: &str) -> Result<(TcpStream, SocketAddr), No> {
         let found = addresses::look_up(address).await;
-        let found = found.map_err(|error| No::Yet(format!("{address} has no address: {error}")))?;
+        let found = found.map_err(|error| No::Yet(format!("cannot resolve {address}: {error}")))?;
         let mut failure = None;
         for other in found {
             if addresses::is_own(other, self.0.listen).await {
@@ -155,17 +158,19 @@ impl Asker<'_> {
                 Ok(Ok(tcp)) => return Ok((tcp, other)),
                 Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
                     failure = Some(format!(
-                        "nobody listens at {other}: start that node, with --listen and an address of its machine"
+                        "connection refused at {other}: start that node, with --listen set to an address of its machine"
                     ));
                 }
                 Ok(Err(error)) => failure = Some(format!("{other} cannot be reached: {error}")),
-                Err(_) => failure = Some(format!("{other} does not answer: is a firewall between?")),
+                Err(_) => {
+                    failure = Some(format!("the connection to {other} timed out: check for a firewall"))
+                }
             }
         }
         Err(match failure {
             Some(failure) => No::Yet(failure),
             None => No::Ever(
-                "this URL leads to the node that asks: name another one, by an address of its machine"
+                "this URL points to the joining node itself: give the URL of an existing member, with an address of that member's machine"
                     .to_owned(),
             ),
         })
@@ -174,7 +179,7 @@ impl Asker<'_> {
 
 async fn secure(connector: &Connector, url: &Url<'_>, tcp: TcpStream) -> Result<Stream, No> {
     let connected = timeout(CONNECT * 2, connector.connect(&url.address(), tcp)).await;
-    let connected = connected.map_err(|_| No::Yet("TLS takes too long".to_owned()))?;
+    let connected = connected.map_err(|_| No::Yet("the TLS handshake timed out".to_owned()))?;
     connected.map_err(|error| tls::refused(&error).unwrap_or_else(|| No::Yet(error.to_string())))
 }
 
@@ -183,7 +188,7 @@ async fn exchange(stream: Stream, request: Request<Full<Bytes>>) -> Result<(u16,
         if let Some(no) = tls::refused(&error) {
             no
         } else if error.is_parse() {
-            No::Ever("what answers there is not HTTP: if the cluster has TLS, write https://".to_owned())
+            No::Ever("the response is not HTTP: if the cluster uses TLS, write https://".to_owned())
         } else if error.is_incomplete_message() {
             No::Mute
         } else {
@@ -195,7 +200,7 @@ async fn exchange(stream: Stream, request: Request<Full<Bytes>>) -> Result<(u16,
     let connection = tokio::spawn(connection);
     let response = match sender.send_request(request).await {
         Ok(response) => response,
-        // An alert that comes before the request is written ends the connection, which alone knows why.
+        // A TLS alert that arrives before the request is written ends the connection, and only its task has the reason.
         Err(error) if error.is_canceled() || error.is_closed() => {
             return Err(failed(connection.await.ok().and_then(Result::err).unwrap_or(error)));
         }
@@ -208,11 +213,11 @@ async fn exchange(stream: Stream, request: Request<Full<Bytes>>) -> Result<(u16,
 }
 
 fn refused(problem: &Problem) -> No {
-    // What names a member passes when that one is started otherwise, or replaced.
+    // An error that names a member can end when that member is reconfigured or replaced.
     let passes = problem.retry != Retry::Never || problem.extra.contains_key("id");
     match problem.code {
         _ if problem.extra.contains_key("wrong_port") => No::Ever(problem.detail.clone()),
-        Code::Unrecognised if !passes => No::Ever(format!("no node of Coracle answers there: {problem}")),
+        Code::Unrecognised if !passes => No::Ever(format!("the server is not a Coracle node: {problem}")),
         Code::Unauthenticated | Code::PermissionDenied => {
             No::Ever(format!("{problem}: --join-token-file must name a token with the rule `write join`"))
         }

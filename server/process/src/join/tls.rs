@@ -1,4 +1,4 @@
-//! TLS towards the cluster to join: by the settings for that, or else by all the files that this node has.
+//! Configures TLS for `--join`, from the `--join-*` settings or else from this node's other TLS files.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use coracle_tls::{Identity, Refusal, Role, TlsError, Trust};
 
 use super::request::No;
 
-/// One for each certificate that may be shown, the most promising first.
+/// One connector for each client certificate that could be presented, ordered by how likely it is to be accepted.
 pub fn connectors(config: &Config) -> Result<Vec<Connector>, TlsError> {
     let trust = if config.join_ca.is_some() {
         Trust::read(&config.join_ca, Role::Server)?
@@ -34,7 +34,7 @@ fn identities(config: &Config) -> Result<Vec<Option<Identity>>, TlsError> {
     }
     let own = [read(&config.tls_cert, &config.tls_key), read(&config.peer_tls_cert, &config.peer_tls_key)];
     let mut all: Vec<_> = own.into_iter().flatten().flatten().map(Some).chain([None]).collect();
-    // The others most likely judge their clients as this node does.
+    // The other members most likely verify client certificates in the same way as this node.
     let judge = Trust::read(&config.tls_client_ca, Role::Client)?;
     all.sort_by_cached_key(|shown| match shown {
         Some(identity) => judge.objection(identity).is_some(),
@@ -43,14 +43,16 @@ fn identities(config: &Config) -> Result<Vec<Option<Identity>>, TlsError> {
     Ok(all)
 }
 
-/// What a failure means if it is one of TLS.
+/// Classifies a TLS error. Returns `None` for other errors.
 pub fn refused(error: &(dyn std::error::Error + 'static)) -> Option<No> {
     let refusal = Refusal::of(error)?;
     Some(match refusal {
-        Refusal::NoTls => No::Ever("there is no TLS at this port: write http://".to_owned()),
-        Refusal::Foreign => No::Ever(format!("{refusal}: name its authority, or itself, with --join-ca")),
+        Refusal::NoTls => No::Ever("this port does not use TLS: write http://".to_owned()),
+        Refusal::Foreign => {
+            No::Ever(format!("{refusal}: pass its CA, or the certificate itself, with --join-ca"))
+        }
         Refusal::Ours(_) => {
-            No::Unwelcome(format!("{refusal}: give that of a client with --join-cert and --join-key"))
+            No::Unwelcome(format!("{refusal}: pass a client certificate with --join-cert and --join-key"))
         }
         Refusal::PeerPort | Refusal::Theirs(_) => No::Ever(refusal.to_string()),
     })
