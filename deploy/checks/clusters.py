@@ -1,4 +1,4 @@
-"""Clusters of three, run from the image with what the compose file and the StatefulSet say, and asked by their own probes.
+"""Runs three-node clusters from the image, with the settings and probes of the compose file and the StatefulSet.
 
     unshare --mount --net --pid --fork --mount-proc python3 deploy/checks/clusters.py PROGRAM EMPTY-FOLDER
 """
@@ -51,7 +51,7 @@ def token_in(file):
 
 
 def start_from_image(engine, name, variables, volumes, arguments=None):
-    """A volume that is new begins as the directory in the image."""
+    """Start a container. A new volume is initialized from the directory in the image."""
     for path, volume in volumes.items():
         if not volume.exists():
             run("cp", "-a", f"{engine.root}{path}", volume)
@@ -71,7 +71,7 @@ def alone(engine):
 
 
 def upgraded(engine):
-    print("--- the image on the data of an open cluster: open, and says so until it is closed")
+    print("--- the image on data without authentication: it stays disabled, with warnings, until it is enabled")
     volumes = {path: engine.folder / "older" for path in engine.image["Volumes"]}
 
     def start(variables):
@@ -88,7 +88,7 @@ def upgraded(engine):
     node = start({})
     assert node.coracle("kv", "get", "color") == "blue" and node.status_of(7070, "/v1/kv/color") == 200
     assert sorted(open_doors(node)) == ["clients", "peers"] and all(places_that_say_it(node))
-    soon("its log says it", lambda: "coracle init" in node.log.read_text())
+    soon("the log has the warning", lambda: "coracle init" in node.log.read_text())
     node.coracle("init", "/var/lib/coracle/admin.token")
     assert open_doors(node) == ["peers"] and not any(places_that_say_it(node))
     assert node.coracle("kv", "get", "color") == "blue" and node.status_of(7070, "/v1/kv/color") == 401
@@ -96,7 +96,7 @@ def upgraded(engine):
 
 
 def compose(engine):
-    print("--- compose: founded, healthy with a majority only, down and up again")
+    print("--- compose: bootstrap, healthy only with a majority, stop and restart")
     file = DEPLOY / "container/compose.yaml"
     run("docker-compose", "--file", file, "config", "--quiet")
     services = yaml.safe_load(file.read_text())["services"]
@@ -136,7 +136,7 @@ def compose(engine):
 
 
 class StatefulSet:
-    """The manifest, as far as pods notice it."""
+    """Emulates the parts of the manifest that affect pods."""
 
     def __init__(self, engine):
         self.engine = engine
@@ -149,7 +149,7 @@ class StatefulSet:
         service, headless = named["Service", "coracle"], named["Service", self.spec["serviceName"]]
         self.client_port = self.ports[service["ports"][0]["targetPort"]]
 
-        # As a Secret that is optional, and not there.
+        # An empty directory stands for an optional Secret that does not exist.
         self.secret = engine.folder / "kubernetes-secret"
         self.secret.mkdir()
         assert self.pod["volumes"][0]["secret"]["optional"]
@@ -158,7 +158,7 @@ class StatefulSet:
         budget = named["PodDisruptionBudget", "coracle"]
         assert labels == service["selector"] == headless["selector"] == budget["selector"]["matchLabels"]
         assert budget["maxUnavailable"] * 2 < self.spec["replicas"]
-        # `start` takes these for granted: pods run and have names before they are ready.
+        # `start` assumes these settings: pods run and have names before they are ready.
         assert self.spec["podManagementPolicy"] == "Parallel"
         assert headless["clusterIP"] == "None" and headless["publishNotReadyAddresses"]
         given = self.variables("any")
@@ -182,7 +182,7 @@ class StatefulSet:
         return variables
 
     def set_env(self, words):
-        """As `kubectl set env`: NAME=VALUE or NAME-."""
+        """Change variables like `kubectl set env`: NAME=VALUE or NAME-."""
         for word in words:
             name, is_set, value = word.partition("=")
             self.container["env"] = [entry for entry in self.container["env"] if entry["name"] != name.removesuffix("-")]
@@ -225,11 +225,11 @@ class StatefulSet:
 
 
 def kubernetes(engine):
-    print("--- Kubernetes: founded, probed")
+    print("--- Kubernetes: bootstrap and probes")
     manifest = StatefulSet(engine)
     names = [f"coracle-{index}" for index in range(manifest.spec["replicas"])]
     early = manifest.start(0)
-    assert early.process.wait(PATIENCE) == 1 and "the founders need one secret" in early.log.read_text()
+    assert early.process.wait(PATIENCE) == 1 and "the initial members need a shared peer secret" in early.log.read_text()
     token = manifest.create_secret()
     pods = [manifest.start(0)]
     soon("the first pod has started", lambda: manifest.probe("startup", pods[0]) == 200)
@@ -243,13 +243,13 @@ def kubernetes(engine):
     for rest in ("", f".{NAMESPACE}", f".{NAMESPACE}.svc", f".{NAMESPACE}.svc.cluster.local"):
         assert pods[1].status_of(manifest.client_port, "/v1/kv/color", f"coracle{rest}:7070", token) == 200, rest
 
-    print("--- Kubernetes: changed as the manual says, pod by pod, each at a new address")
+    print("--- Kubernetes: rolling update as in the manual, each pod at a new address")
     manual = (DEPLOY.parent / "docs/operations/install.md").read_text()
     manifest.set_env(re.search(r"^kubectl set env statefulset/coracle (.*)$", manual, re.MULTILINE)[1].split())
     for index in reversed(range(len(pods))):
         engine.call(pods[index - 1].address, "coracle")
         pods[index].terminate()
-        soon("it says that it goes", lambda: manifest.probe("readiness", pods[index]) == 503)
+        soon("the pod reports that it is not ready", lambda: manifest.probe("readiness", pods[index]) == 503)
         assert pods[index].status_of(manifest.client_port, "/v1/kv/color", token=token) == 200
         pods[index].ended()
         pods[index] = manifest.start(index)

@@ -1,6 +1,6 @@
-"""What Docker and a kubelet do for a container, by hand: a network, names, a read-only root, a user, process 1.
+"""Emulates what Docker or a kubelet provides for a container: a network, host names, a read-only root, a user and PID 1.
 
-For a process that has namespaces of its own for mounts, network and processes: nothing is taken down again.
+Nothing is cleaned up, so the calling process must have its own mount, network and PID namespaces.
 """
 
 import http.client
@@ -22,7 +22,7 @@ def run(*words):
 def soon(what, look):
     end = time.monotonic() + PATIENCE
     while not look():
-        assert time.monotonic() < end, f"never: {what}"
+        assert time.monotonic() < end, f"timed out waiting until {what}"
         time.sleep(0.1)
 
 
@@ -47,7 +47,7 @@ class Engine:
         self.containers = []
 
     def call(self, address, *names):
-        """Let all containers find an address by these names."""
+        """Make these host names resolve to the address in all containers."""
         self.names.update(dict.fromkeys(names, address))
         new = self.hosts.with_suffix(".new")
         new.write_text("127.0.0.1 localhost\n" + "".join(f"{at} {name}\n" for name, at in self.names.items()))
@@ -55,7 +55,7 @@ class Engine:
 
 
 class Container:
-    """Runs from the start, at an address that no other has had."""
+    """A container that starts on construction, at an address that no other container has used."""
 
     def __init__(self, engine, *, names, variables, arguments, volumes, user):
         number = next(engine.numbers)
@@ -86,7 +86,7 @@ class Container:
         return ["/usr/bin/nsenter", f"--net=/run/netns/{self.network}", "/usr/bin/unshare", *inside, *words]
 
     def execute(self, *words):
-        """As `docker exec`."""
+        """Run a command in the container, like `docker exec`."""
         return subprocess.run(self.line(words), env=self.variables, capture_output=True, text=True, timeout=PATIENCE * 2)
 
     def coracle(self, *words):
@@ -95,7 +95,7 @@ class Container:
         return done.stdout.strip()
 
     def status_of(self, port, path, host=None, token=None):
-        """Asked from outside; `None` without an answer."""
+        """The HTTP status of a request from outside the container, or `None` if there is no response."""
         return self.answer(port, path, host, token)[0]
 
     def answer(self, port, path, host=None, token=None):
@@ -115,5 +115,5 @@ class Container:
 
     def ended(self):
         assert self.process.wait(PATIENCE) == 0
-        assert "is no setting" not in self.log.read_text()
+        assert "is not a setting" not in self.log.read_text()
         run("ip", "link", "delete", "dev", self.network)

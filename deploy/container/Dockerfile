@@ -1,4 +1,4 @@
-# From the top of the repository:
+# Run from the repository root:
 #   docker build -f deploy/container/Dockerfile --build-arg CORACLE_COMMIT=$(git rev-parse HEAD) -t coracle:0.1.2 .
 
 # Rust on Alpine links statically.
@@ -22,7 +22,8 @@ COPY --from=build /image /
 # A new volume takes the owner of this directory.
 COPY --from=build --chown=65532:65532 /empty /var/lib/coracle
 USER 65532:65532
-# Below the volume, so that a second directory fits beside it for a restore. The two files close a new cluster only.
+# The data is in a subdirectory of the volume, so that a restore can create a second one beside it.
+# The token and secret files enable authentication only for a new cluster.
 ENV PATH=/usr/bin \
     CORACLE_DATA=/var/lib/coracle/data \
     CORACLE_ADMIN_TOKEN_FILE=/var/lib/coracle/admin.token \
@@ -32,7 +33,7 @@ ENV PATH=/usr/bin \
     CORACLE_METRICS_LISTEN=0.0.0.0:7072
 VOLUME ["/var/lib/coracle"]
 EXPOSE 7070 7071 7072
-# That port needs no certificate.
+# The metrics port needs no client certificate.
 HEALTHCHECK --interval=5s --timeout=5s --start-period=2m --retries=3 \
     CMD ["coracle", "ready", "--url", "http://127.0.0.1:7072"]
 ENTRYPOINT ["coracle"]

@@ -18,9 +18,9 @@ x-node: &node
   <<: *image
   depends_on:
     secret: {condition: service_completed_successfully}
-  # A member that was removed ends with 0, but `on-failure` would not bring the others back after a reboot.
+  # This also restarts a removed member, which exits with 0. `on-failure` would not, but it restarts no node after a reboot.
   restart: unless-stopped
-  # More than the 10 s that a node gives its running requests.
+  # Longer than the 10 s of --shutdown-grace.
   stop_grace_period: 15s
 
 x-cluster: &cluster
@@ -28,7 +28,7 @@ x-cluster: &cluster
   CORACLE_PEER_SECRET_FILE: /etc/coracle/peer.secret
 
 services:
-  # Draws the secret of the peers, once.
+  # Generates the peer secret on the first start.
   secret:
     <<: *image
     command: [cert, secret, --keep, /var/lib/coracle/peer.secret]

@@ -1,4 +1,5 @@
-# Three nodes, in any namespace. Clients use http://coracle:7070. docs/operations/install.md says what to do after the first start.
+# A three-node cluster for any namespace. Clients use http://coracle:7070.
+# docs/operations/kubernetes.md describes what to do after the first start.
 # A new cluster needs the Secret `coracle` first, with the keys admin.token and peer.secret.
 apiVersion: v1
 kind: Service
@@ -17,7 +18,7 @@ metadata:
   labels: {app.kubernetes.io/name: coracle}
 spec:
   clusterIP: None
-  # No pod is ready before it has found the others.
+  # Pods must be able to find each other before they can become ready.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: coracle}
   ports:
@@ -43,7 +44,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: coracle-peers
-  # The first pod alone never gets ready. An update takes one pod at a time, also while another is down.
+  # The first pod cannot become ready alone. An update still replaces one pod at a time, even while another is down.
   podManagementPolicy: Parallel
   # With Parallel, some Kubernetes versions ignore this in a rollout. CORACLE_SHUTDOWN_DELAY does not depend on it.
   minReadySeconds: 5
@@ -54,14 +55,14 @@ spec:
       labels: {app.kubernetes.io/name: coracle}
     spec:
       automountServiceAccountToken: false
-      # More than the delay and the grace below.
+      # Longer than CORACLE_SHUTDOWN_DELAY plus CORACLE_SHUTDOWN_GRACE.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
-        # Otherwise each start opens the node's key to the group.
+        # Otherwise each start makes the node's key accessible to the group.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       affinity:
@@ -95,12 +96,12 @@ spec:
               value: coracle-0=coracle-0.$(PEERS):7071,coracle-1=coracle-1.$(PEERS):7071,coracle-2=coracle-2.$(PEERS):7071
             - name: CORACLE_ALLOWED_HOST
               value: coracle,coracle.$(POD_NAMESPACE),*.$(POD_NAMESPACE).svc,*.$(POD_NAMESPACE).svc.cluster.local
-            # The first admin token. Pods also join with it, until you replace it with a join token (docs/operations/install.md).
+            # The first admin token. Pods also join with it, until you replace it with a join token (docs/operations/kubernetes.md).
             - name: CORACLE_ADMIN_TOKEN_FILE
               value: /etc/coracle/admin.token
             - name: CORACLE_DEFAULT_PEER_SECRET_FILE
               value: /etc/coracle/peer.secret
-            # A pod gets requests until every proxy has heard that it goes.
+            # A terminating pod receives requests until every proxy has removed it.
             - name: CORACLE_SHUTDOWN_DELAY
               value: 5s
             - name: CORACLE_SHUTDOWN_GRACE
@@ -111,26 +112,26 @@ spec:
             - {name: client, containerPort: 7070}
             - {name: peer, containerPort: 7071}
             - {name: metrics, containerPort: 7072}
-          # That port answers while the node loads its data or waits to be admitted.
+          # The metrics port responds while the node loads its data or waits to join.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 60
-          # It does not ask for a leader: a restart brings no majority back.
+          # Liveness does not require a leader, because a restart cannot restore a lost majority.
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # An election is over before it has failed three times. Disks fill on all pods at once, and are mended through
-          # the Service: they have an alert.
+          # An election ends before this probe fails three times. Disk space is excluded and has an alert instead: disks fill
+          # on all pods at once, and freeing space requires the Service.
           readinessProbe:
             httpGet: {path: "/readyz?exclude=space", port: metrics}
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 3
-          # A new cluster takes a quarter of the memory as its quota. A limit of processor time would delay heartbeats.
+          # A new cluster uses a quarter of the memory as its quota. A CPU limit would delay heartbeats.
           resources:
             requests: {cpu: 500m, memory: 2Gi}
             limits: {memory: 2Gi}
@@ -142,10 +143,10 @@ spec:
             - {name: data, mountPath: /var/lib/coracle}
             - {name: secrets, mountPath: /etc/coracle, readOnly: true}
       volumes:
-        # A cluster that was founded without it goes on; no new one is. The mode is 0440.
+        # Optional, so that a cluster bootstrapped without this Secret keeps running. A new cluster requires it. The mode is 0440.
         - name: secrets
           secret: {secretName: coracle, optional: true, defaultMode: 288}
-  # Cannot be changed in place: see "More memory and storage" in docs/operations/install.md.
+  # Cannot be changed in place: see "More memory and storage" in docs/operations/kubernetes.md.
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,7 +1,7 @@
-# `promtool test rules alerts.test.yml`: each alert is quiet at one time, and fires at another. One value a minute.
+# Run with `promtool test rules alerts.test.yml`. Each alert is tested both inactive and firing. Series have one sample per minute.
 rule_files: [alerts.yml]
 tests:
-  - name: "CoracleNoLeader: one node without a leader is not the cluster"
+  - name: "CoracleNoLeader: only when no node has a leader"
     interval: 1m
     input_series:
       - {series: 'coracle_server_has_leader{job="coracle", instance="a"}', values: 0x10}
@@ -12,9 +12,9 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: critical, job: coracle}
-            exp_annotations: {summary: "coracle has no leader: nothing can be written or renewed"}
+            exp_annotations: {summary: "coracle has no leader: writes and session renewals fail"}
 
-  - name: "CoracleReplicasDiverge: at once"
+  - name: "CoracleReplicasDiverge: immediately"
     interval: 1m
     input_series:
       - {series: 'coracle_diverged{job="coracle", instance="a"}', values: 0x4 1x5}
@@ -25,7 +25,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: critical, job: coracle}
-            exp_annotations: {summary: "Members of coracle have different states at one revision"}
+            exp_annotations: {summary: "Members of coracle have different data at the same revision"}
 
   - name: "CoracleSplitBrain: two cluster ids, incarnations or leaders, but not a joining node or a leader change"
     interval: 1m
@@ -51,7 +51,7 @@ tests:
           - exp_labels: {severity: critical, job: leaders}
             exp_annotations: {summary: "The nodes of leaders form more than one cluster: a lock can have two holders"}
 
-  - name: "CoracleNoNodeAnswers: only when the last one is gone"
+  - name: "CoracleNoNodeAnswers: only when every node is down"
     interval: 1m
     input_series:
       - {series: 'up{job="coracle", instance="a"}', values: 0x10}
@@ -79,7 +79,7 @@ tests:
           - exp_labels: {severity: warning, job: coracle, instance: a}
             exp_annotations: {summary: "a cannot be scraped"}
 
-  - name: "CoracleNodeCutOff: only while another leads"
+  - name: "CoracleNodeCutOff: only while another node is the leader"
     interval: 1m
     input_series:
       - {series: 'coracle_server_has_leader{job="coracle", instance="a"}', values: 0x10}
@@ -92,9 +92,9 @@ tests:
         eval_time: 7m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a}
-            exp_annotations: {summary: "a does not hear the leader that the others have"}
+            exp_annotations: {summary: "a has lost contact with the leader, which other nodes still reach"}
 
-  - name: "CoracleMemberDown: the leader's view counts"
+  - name: "CoracleMemberDown: uses the leader's view"
     interval: 1m
     input_series:
       - {series: 'coracle_is_leader{job="coracle", instance="a"}', values: 1x10}
@@ -107,9 +107,9 @@ tests:
         eval_time: 7m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, name: n3}
-            exp_annotations: {summary: "The leader of coracle does not reach member n3"}
+            exp_annotations: {summary: "The leader of coracle cannot reach member n3"}
 
-  - name: "CoracleMemberLags: not one that is down or near"
+  - name: "CoracleMemberLags: not for a member that is down or only slightly behind"
     interval: 1m
     input_series:
       - {series: 'coracle_member_lag_entries{job="coracle", instance="a", name="n2"}', values: 50x30}
@@ -122,7 +122,7 @@ tests:
         eval_time: 26m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, name: n3}
-            exp_annotations: {summary: "Member n3 of coracle answers and does not catch up"}
+            exp_annotations: {summary: "Member n3 of coracle is reachable but is not catching up with the leader"}
 
   - name: "CoracleReplacedClusterRuns: not for an old member that stops at once"
     interval: 1m
@@ -134,7 +134,7 @@ tests:
         eval_time: 30m
         exp_alerts:
           - exp_labels: {severity: critical, job: coracle, instance: a}
-            exp_annotations: {summary: "a meets a second cluster that runs on the same restored data"}
+            exp_annotations: {summary: "a has contacted a second cluster that runs on the same restored data"}
 
   - name: "CoracleLeaderChangesOften: not for a rolling restart"
     interval: 1m
@@ -146,7 +146,7 @@ tests:
         eval_time: 80m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle}
-            exp_annotations: {summary: "coracle loses its leader again and again"}
+            exp_annotations: {summary: "coracle has changed its leader more than 12 times in an hour"}
 
   - name: "CoracleClockOff: behind as well as ahead"
     interval: 1m
@@ -159,9 +159,9 @@ tests:
         eval_time: 26m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, member: "2"}
-            exp_annotations: {summary: "The clock of member 2 of coracle is more than a minute off"}
+            exp_annotations: {summary: "The clock of member 2 of coracle is off by more than a minute"}
 
-  - name: "CoracleDiskFull: for the checkpoint alone, too"
+  - name: "CoracleDiskFull: also when only the checkpoint has no space"
     interval: 1m
     input_series:
       - {series: 'coracle_log_full{job="coracle", instance="a"}', values: 0x10}
@@ -172,7 +172,7 @@ tests:
         eval_time: 7m
         exp_alerts:
           - exp_labels: {severity: critical, job: coracle, instance: a}
-            exp_annotations: {summary: "a has no room for its log or its checkpoint"}
+            exp_annotations: {summary: "a has no disk space for its log or its checkpoint"}
 
   - name: "CoracleDiskFillsUp: below 15 %"
     interval: 1m
@@ -187,7 +187,7 @@ tests:
           - exp_labels: {severity: warning, job: coracle, instance: a}
             exp_annotations: {summary: "The disk of a has 10% left"}
 
-  - name: "CoracleDiskSlow: when a tenth are slow"
+  - name: "CoracleDiskSlow: when 10 % of fsyncs are slow"
     interval: 1m
     input_series:
       - {series: 'coracle_wal_fsync_duration_seconds_bucket{job="coracle", instance="a", le="0.008192"}', values: 0+100x15 1590+90x20}
@@ -200,7 +200,7 @@ tests:
         eval_time: 30m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a}
-            exp_annotations: {summary: "One fsync in a hundred takes more than 100 ms on a"}
+            exp_annotations: {summary: "The p99 fsync latency exceeds 100 ms on a"}
 
   - name: "CoracleCheckpointOld: not at the usual interval"
     interval: 1m
@@ -212,7 +212,7 @@ tests:
         eval_time: 26m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a}
-            exp_annotations: {summary: "a writes no checkpoint, and its log grows"}
+            exp_annotations: {summary: "a has not written a checkpoint for more than 10 minutes, and its log is growing"}
 
   - name: "CoracleQuotaFull: also while no client writes"
     interval: 1m
@@ -253,7 +253,7 @@ tests:
           - exp_labels: {severity: warning, job: coracle}
             exp_annotations: {summary: "coracle has used 90% of its quota"}
 
-  - name: "CoracleQuotaExceedsMemory: when it lasts"
+  - name: "CoracleQuotaExceedsMemory: when the condition persists"
     interval: 1m
     input_series:
       - {series: 'coracle_quota_fits_memory{job="coracle", instance="a"}', values: 1x14 0x15}
@@ -263,9 +263,9 @@ tests:
         eval_time: 26m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a}
-            exp_annotations: {summary: "a may run out of memory before the quota refuses anything"}
+            exp_annotations: {summary: "a may run out of memory before the storage quota is reached"}
 
-  - name: "CoracleRequestsFail: refusals and probes are no failures"
+  - name: "CoracleRequestsFail: client errors and probes do not count"
     interval: 1m
     input_series:
       - {series: 'coracle_http_requests_total{job="coracle", instance="a", route="/v1/kv", status="200"}', values: 0+40x40}
@@ -327,7 +327,7 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a}
-            exp_annotations: {summary: "a has no room for more clients"}
+            exp_annotations: {summary: "a is refusing client connections because it has reached its connection limit"}
 
   - name: "CoracleQueueFull: not for one burst"
     interval: 1m
@@ -357,7 +357,7 @@ tests:
         eval_time: 36m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, queue: mail}
-            exp_annotations: {summary: "Messages wait in queue mail of coracle"}
+            exp_annotations: {summary: "Messages have waited more than 15 minutes in queue mail of coracle"}
 
   - name: "CoracleTokenExpires: once per cluster, until the token is rotated"
     interval: 1m
@@ -383,7 +383,7 @@ tests:
         eval_time: 36m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle}
-            exp_annotations: {summary: "Messages wait in a queue of coracle"}
+            exp_annotations: {summary: "Messages have waited more than 15 minutes in a queue of coracle"}
 
   - name: "CoracleQueueBacklogGrows: not for a backlog that shrinks"
     interval: 1m
@@ -517,9 +517,9 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a, setting: tls_cert}
-            exp_annotations: {summary: "tls_cert of a is valid for less than two weeks"}
+            exp_annotations: {summary: "tls_cert of a expires in less than two weeks or has expired"}
 
-  - name: "CoracleCredentialsRefused: not for a key that comes a little after its certificate"
+  - name: "CoracleCredentialsRefused: not for a key that is written shortly after its certificate"
     interval: 1m
     input_series:
       - {series: 'coracle_credentials_refused{job="coracle", instance="a", port="peers"}', values: 1x2 0x2 1x10}
@@ -529,9 +529,9 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a, port: peers}
-            exp_annotations: {summary: "a cannot use its new credentials for peers"}
+            exp_annotations: {summary: "a cannot reload its credentials for peers"}
 
-  - name: "CoracleRevocationsOld: from its next update on"
+  - name: "CoracleRevocationsOld: once the list's next update is due"
     interval: 1m
     input_series:
       - {series: 'coracle_crl_next_update_timestamp_seconds{job="coracle", instance="a", setting="peer_tls_crl"}', values: 300x10}
@@ -541,7 +541,7 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a, setting: peer_tls_crl}
-            exp_annotations: {summary: "peer_tls_crl of a is past its next update"}
+            exp_annotations: {summary: "peer_tls_crl of a is a revocation list that is overdue for replacement"}
 
   - name: "CoracleOpen: not during a rolling change"
     interval: 1m
@@ -554,9 +554,9 @@ tests:
         eval_time: 61m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a, door: peers}
-            exp_annotations: {summary: "a lets in anybody at its port for peers"}
+            exp_annotations: {summary: "a accepts unauthenticated connections on its port for peers"}
 
-  - name: "CoracleBackupOld: the newest of any node counts"
+  - name: "CoracleBackupOld: uses the newest backup of any node"
     interval: 1m
     input_series:
       - {series: 'coracle_backup_last_success_timestamp_seconds{job="coracle", instance="a"}', values: 0x2000}
@@ -567,7 +567,7 @@ tests:
         eval_time: 32h
         exp_alerts:
           - exp_labels: {severity: critical, job: coracle}
-            exp_annotations: {summary: "coracle has no backup of the last day"}
+            exp_annotations: {summary: "coracle has had no successful backup for more than 26 hours"}
 
   - name: "CoracleBackupFails: at the first failure"
     interval: 1m
@@ -581,7 +581,7 @@ tests:
           - exp_labels: {severity: warning, job: coracle, instance: a}
             exp_annotations: {summary: "a could not write a backup"}
 
-  - name: "CoracleLogLinesDropped: at the first line"
+  - name: "CoracleLogLinesDropped: at the first dropped line"
     interval: 1m
     input_series:
       - {series: 'coracle_log_lines_dropped_total{job="coracle", instance="a"}', values: 0x4 80x5}
@@ -591,4 +591,4 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a}
-            exp_annotations: {summary: "Nobody reads the log of a in time"}
+            exp_annotations: {summary: "a dropped log lines because its standard error is not read fast enough"}

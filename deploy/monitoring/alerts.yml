@@ -1,6 +1,6 @@
-# Alert rules for Prometheus. docs/operations/monitoring.md has a section for each, which every node serves at /docs/operations/monitoring.
+# Alert rules for Prometheus. docs/operations/alerts.md describes each alert. Every node serves it at /docs/operations/alerts.
 #
-# One job scrapes all nodes of one cluster, and has "coracle" in its name.
+# The rules assume that one job scrapes all nodes of one cluster, and that the job's name contains "coracle".
 groups:
   - name: coracle-cluster
     rules:
@@ -9,12 +9,12 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has no leader: nothing can be written or renewed"
+          summary: "{{ $labels.job }} has no leader: writes and session renewals fail"
       - alert: CoracleReplicasDiverge
         expr: max by (job) (coracle_diverged) == 1
         labels: {severity: critical}
         annotations:
-          summary: "Members of {{ $labels.job }} have different states at one revision"
+          summary: "Members of {{ $labels.job }} have different data at the same revision"
       - alert: CoracleSplitBrain
         expr: >-
           count by (job) (count by (job, cluster_id) (coracle_cluster_info)) > 1
@@ -41,37 +41,37 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not hear the leader that the others have"
+          summary: "{{ $labels.instance }} has lost contact with the leader, which other nodes still reach"
       - alert: CoracleMemberDown
         expr: max by (job, name) (coracle_member_up and on (job, instance) coracle_is_leader == 1) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The leader of {{ $labels.job }} does not reach member {{ $labels.name }}"
+          summary: "The leader of {{ $labels.job }} cannot reach member {{ $labels.name }}"
       - alert: CoracleMemberLags
         expr: max by (job, name) (coracle_member_lag_entries and coracle_member_up == 1) > 10000
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Member {{ $labels.name }} of {{ $labels.job }} answers and does not catch up"
+          summary: "Member {{ $labels.name }} of {{ $labels.job }} is reachable but is not catching up with the leader"
       - alert: CoracleReplacedClusterRuns
         expr: rate(coracle_restore_conflicts_total[3m]) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} meets a second cluster that runs on the same restored data"
+          summary: "{{ $labels.instance }} has contacted a second cluster that runs on the same restored data"
       - alert: CoracleLeaderChangesOften
         expr: max by (job) (increase(coracle_leader_changes_total[1h])) > 12
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} loses its leader again and again"
+          summary: "{{ $labels.job }} has changed its leader more than 12 times in an hour"
       - alert: CoracleClockOff
         expr: max by (job, member) (abs(coracle_clock_ahead_seconds)) > 60
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of member {{ $labels.member }} of {{ $labels.job }} is more than a minute off"
+          summary: "The clock of member {{ $labels.member }} of {{ $labels.job }} is off by more than a minute"
 
   - name: coracle-room
     rules:
@@ -80,7 +80,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no room for its log or its checkpoint"
+          summary: "{{ $labels.instance }} has no disk space for its log or its checkpoint"
       - alert: CoracleDiskFillsUp
         expr: coracle_disk_free_bytes / coracle_disk_size_bytes < 0.15
         for: 10m
@@ -92,13 +92,13 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "One fsync in a hundred takes more than 100 ms on {{ $labels.instance }}"
+          summary: "The p99 fsync latency exceeds 100 ms on {{ $labels.instance }}"
       - alert: CoracleCheckpointOld
         expr: coracle_checkpoint_age_seconds > 600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} writes no checkpoint, and its log grows"
+          summary: "{{ $labels.instance }} has not written a checkpoint for more than 10 minutes, and its log is growing"
       - alert: CoracleQuotaFull
         expr: >-
           max by (job) (coracle_quota_full) == 1
@@ -118,7 +118,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} may run out of memory before the quota refuses anything"
+          summary: "{{ $labels.instance }} may run out of memory before the storage quota is reached"
 
   - name: coracle-clients
     rules:
@@ -159,7 +159,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has no room for more clients"
+          summary: "{{ $labels.instance }} is refusing client connections because it has reached its connection limit"
       - alert: CoracleQueueFull
         expr: >-
           sum by (job, reason) (
@@ -178,7 +178,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Messages wait in queue {{ $labels.queue }} of {{ $labels.job }}"
+          summary: "Messages have waited more than 15 minutes in queue {{ $labels.queue }} of {{ $labels.job }}"
 
   - name: coracle-consumers
     rules:
@@ -187,7 +187,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Messages wait in a queue of {{ $labels.job }}"
+          summary: "Messages have waited more than 15 minutes in a queue of {{ $labels.job }}"
       - alert: CoracleQueueBacklogGrows
         expr: >-
           max by (job) (
@@ -240,7 +240,7 @@ groups:
         expr: coracle_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.setting }} of {{ $labels.instance }} is valid for less than two weeks"
+          summary: "{{ $labels.setting }} of {{ $labels.instance }} expires in less than two weeks or has expired"
       - alert: CoracleTokenExpires
         expr: max by (job) (coracle_tokens_expiring) > 0
         labels: {severity: warning}
@@ -251,24 +251,24 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its new credentials for {{ $labels.port }}"
+          summary: "{{ $labels.instance }} cannot reload its credentials for {{ $labels.port }}"
       - alert: CoracleRevocationsOld
         expr: time() > coracle_crl_next_update_timestamp_seconds
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.setting }} of {{ $labels.instance }} is past its next update"
+          summary: "{{ $labels.setting }} of {{ $labels.instance }} is a revocation list that is overdue for replacement"
       - alert: CoracleOpen
         expr: coracle_open == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} lets in anybody at its port for {{ $labels.door }}"
+          summary: "{{ $labels.instance }} accepts unauthenticated connections on its port for {{ $labels.door }}"
       - alert: CoracleBackupOld
         expr: time() - max by (job) (coracle_backup_last_success_timestamp_seconds) > 26 * 3600
         for: 2h
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has no backup of the last day"
+          summary: "{{ $labels.job }} has had no successful backup for more than 26 hours"
       - alert: CoracleBackupFails
         expr: increase(coracle_backup_failures_total[2h]) > 0
         labels: {severity: warning}
@@ -278,4 +278,4 @@ groups:
         expr: increase(coracle_log_lines_dropped_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Nobody reads the log of {{ $labels.instance }} in time"
+          summary: "{{ $labels.instance }} dropped log lines because its standard error is not read fast enough"
