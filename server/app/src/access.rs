@@ -1,8 +1,9 @@
-//! ② Who may do what, at every door: a [`Visitor`] with a [`Proof`] gets a [`Pass`], and each call says what it needs of
-//! that.
+//! Authentication and authorization for all protocols. A connection's [`ClientIdentity`] and a request's
+//! [`Credentials`] yield an [`AuthContext`], against which each request checks the permissions that it needs.
 //!
-//! A change is judged again by the log, which has the last word. A read is judged again before its answer leaves, a stream
-//! before each frame, and whatever waits is ended by its [`Vigil`]. A no is never of the past: the node catches up first.
+//! The state machine authorizes every write again, and its decision is final. A read is authorized again before its
+//! response is sent, and a stream before each frame. A [`RevocationWatcher`] ends waits that lose their permissions. A
+//! request is never denied because of stale state: the node catches up first.
 
 pub mod admin;
 mod blind;
@@ -35,13 +36,13 @@ pub use pass::{Pass, Want};
 pub use sight::Sight;
 pub use vigil::Vigil;
 
-/// What one node knows of its visitors beside the state.
+/// This node's authentication state that is not replicated.
 #[derive(Default)]
 pub struct Gate {
     pub audit: Audit,
-    /// Calls refused to strangers, for a right, and for a limit.
+    /// Counts of denied requests: unauthenticated, missing a permission, and over a limit.
     pub refused: [AtomicU64; 3],
-    /// This node is to close its new cluster, and lets nobody in before that.
+    /// This node is about to enable authentication on its new cluster, and rejects all clients until then.
     pub is_closing: AtomicBool,
     passwords: password::Passwords,
     meters: meter::Meters,
@@ -49,27 +50,27 @@ pub struct Gate {
     pub dry_run: dry_run::Findings,
 }
 
-/// One call, as the audit log tells of it.
+/// A request as the audit log describes it.
 #[derive(Debug, Clone, Copy)]
 pub struct Deed<'a> {
     pub visitor: &'a Visitor,
-    /// A principal; if it is refused, the one that the caller wanted to be.
+    /// The principal. For a denied request, the principal that the client claimed to be.
     pub who: &'a str,
-    /// The method and its target. Neither this nor the detail may have a secret.
+    /// The method and its target. Neither this nor `detail` may contain a secret.
     pub what: &'a str,
     pub detail: &'a str,
 }
 
-/// How a call has ended.
+/// The result of an audited request.
 #[derive(Debug, Clone, Copy)]
 pub enum Ending {
     Done(Revision),
     Failed(Code),
-    /// Its caller left: it may have been done.
+    /// The client disconnected, so the request may or may not have been applied.
     Unknown,
 }
 
-/// Whether a caller was turned away for who it is. The number is its place in [`Gate::refused`].
+/// The index in [`AuthState::denied`] for an access-control error, or `None` for any other error.
 #[must_use]
 pub fn refusal_of(code: Code) -> Option<usize> {
     match code {
@@ -86,13 +87,13 @@ impl App {
         self.node.read(|store| store.policy().is_closed())
     }
 
-    /// Whether the cluster is closed, or this node is about to close it.
+    /// Whether authentication is enabled, or this node is about to enable it.
     #[must_use]
     pub fn turns_strangers_away(&self) -> bool {
         self.gate.is_closing.load(Ordering::Relaxed) || self.is_closed()
     }
 
-    /// Write down a call that administers, or one that is [refused](refusal_of).
+    /// Writes an administrative or [denied](denial_index) request to the audit log.
     pub fn audit(&self, deed: Deed<'_>, ending: Ending) {
         let (outcome, revision, refusal) = match ending {
             Ending::Done(revision) => ("done", revision, None),
@@ -100,14 +101,14 @@ impl App {
             Ending::Unknown => ("unknown", self.revision(), None),
         };
         let Deed { visitor, who, what, detail } = deed;
-        // Only what was done has passed the limits of names and rules.
+        // Only a successful request is known to be within the size limits for names and rules.
         let detail = &*if matches!(ending, Ending::Done(_)) { detail.into() } else { short(detail) };
         let time = coracle_api::Instant::from_unix_ms(world::wall().0);
         let entry = Entry { time, who, from: visitor.from, what, detail, outcome, revision: revision.0 };
         if let Some(kind) = refusal {
             self.gate.refused[kind].fetch_add(1, Ordering::Relaxed);
         }
-        // Strangers can fail as often as they like.
+        // Anonymous clients can cause any number of failures, so these are rate-limited like denials.
         let is_futile = || {
             !matches!(ending, Ending::Done(_))
                 && !coracle_store::Principal(who.into()).is_known()
@@ -125,13 +126,13 @@ impl App {
     }
 }
 
-/// The fault of what the log, or a pass, has denied.
+/// Converts a denial by the state machine or by an [`AuthContext`] into an API error.
 #[must_use]
 pub fn denied(denial: &Denial) -> Fault {
     match denial {
-        Denial::Stranger => {
-            stranger("this cluster is closed: send a token, a password or a client certificate that it knows")
-        }
+        Denial::Stranger => stranger(
+            "authentication is enabled and the request has no valid credentials; send an access token, a password or a client certificate",
+        ),
         Denial::Lacks(need) => lacks(need),
         Denial::Limit(limit, max) if &**limit == "own_tokens" => {
             let detail =
@@ -148,18 +149,18 @@ pub fn denied(denial: &Denial) -> Fault {
             Fault::new(code, format!("no such {} name={name}", word(*kind))).with("name", name)
         }
         Denial::Other(Kind::Closed, _) => {
-            Fault::new(Code::AlreadyExists, "this cluster has users or tokens already")
+            Fault::new(Code::AlreadyExists, "the cluster already has users or tokens")
         }
         Denial::Other(Kind::Login, _) => {
-            Fault::new(Code::AlreadyExists, "this token is there under another name")
+            Fault::new(Code::AlreadyExists, "this token already exists under another name")
         }
         Denial::Other(kind, name) => {
-            Fault::new(Code::AlreadyExists, format!("the {} exists name={name}", word(*kind)))
+            Fault::new(Code::AlreadyExists, format!("the {} already exists name={name}", word(*kind)))
                 .with("name", name)
         }
         Denial::LastAdmin => Fault::new(
             Code::LastAdmin,
-            "a closed cluster needs somebody with the rule `admin *` and a password or a permanent token, or who asks this by certificate",
+            "authentication requires at least one administrator: a principal with the rule `admin *` and a password or a permanent token. Create one first; an administrator that has only a client certificate must send this request itself",
         ),
     }
 }
@@ -178,13 +179,13 @@ fn stranger(why: impl Into<String>) -> Fault {
 
 fn lacks(need: &Need) -> Fault {
     let missing = rules::need_text(need);
-    Fault::new(Code::PermissionDenied, format!("no role of the caller allows this missing=\"{missing}\""))
+    Fault::new(Code::PermissionDenied, format!("no role of the caller grants this permission; ask an administrator to add it missing=\"{missing}\""))
         .with("missing", missing)
 }
 
 fn reached(limit: &str, max: u64) -> Fault {
     let code = if limit == "rate" { Code::RateLimited } else { Code::LimitReached };
-    Fault::new(code, format!("the caller's roles allow no more limit={limit} max={max}"))
+    Fault::new(code, format!("the caller has reached a limit set by its roles limit={limit} max={max}"))
         .with("limit", limit)
         .with("max", max)
 }

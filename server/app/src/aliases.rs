@@ -1,16 +1,17 @@
-//! The spellings under which former clients have claimed through this node.
+//! Remembers the unnormalized names under which legacy clients have made claims through this node.
 //!
-//! They look for these very bytes among what their session holds, and give up a claim that they do not find.
+//! Such a client looks for the exact bytes that it sent among its session's holds, and gives up a claim that it does
+//! not find.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 
 use coracle_api::Hold;
 
-/// Who claimed under a spelling that is forgotten stops its work, which is safe.
+/// The number of aliases kept. A client whose alias was evicted stops its work, which is safe.
 const REMEMBERED: usize = 1024;
 
-/// Each name with what was given for it, the latest last.
+/// Pairs of a normalized name and the name that the client sent, the newest last.
 #[derive(Default)]
 pub struct Aliases(Mutex<VecDeque<(String, String)>>);
 
@@ -25,7 +26,7 @@ impl Aliases {
         known.push_back(pair);
     }
 
-    /// The same holds under their other spellings.
+    /// Copies of `holds` under each of their aliases.
     #[must_use]
     pub fn of(&self, holds: &[Hold]) -> Vec<Hold> {
         let mut by_name: HashMap<&str, Vec<&Hold>> = HashMap::new();

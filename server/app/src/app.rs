@@ -1,4 +1,4 @@
-//! The handle to a node that all protocols share: its state and log, the bounds on work in progress, the end of it.
+//! Defines [`App`], the handle to a node that all protocols share: its state and log, admission control, and shutdown.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -28,43 +28,43 @@ use crate::service::Pools;
 use crate::unsent::Unsent;
 use crate::v2::Tally;
 
-/// See the module; clones are cheap.
+/// A handle to the node, through which protocols call this crate. Clones are cheap.
 #[derive(Clone)]
 pub struct App(Arc<Shared>);
 
-/// See [`App`].
+/// The state that all clones of an [`App`] share.
 pub struct Shared {
-    /// State and log: what protocols ask of them is a function of this crate.
+    /// The Raft node. Protocols reach its state and log only through functions of this crate.
     pub(crate) node: Node,
     pub config: Config,
     /// Renewals acknowledged through this node.
     pub renewals: Renewals,
     pub aliases: Aliases,
-    /// What picks come from.
+    /// Cached pools from which service instances are picked.
     pub pools: Pools,
-    /// Whose share of a group's work is what.
+    /// Cached assignments of slots to group members.
     pub divisions: Divisions,
-    /// Receivers that wait, by what they receive from.
+    /// Receivers that wait on this node, by subscription.
     pub receivers: Lines,
     pub requests: Bound,
-    /// Requests in [`App::admit_queued`], and the signal that a place has become free.
+    /// Requests in [`App::admit_queued`], and the signal that a request slot has become free.
     queued: Bound,
     freed: Notify,
     pub waiters: Bound,
     pub streams: Bound,
-    /// Large bodies on their way.
+    /// The memory budget for large request and response bodies.
     pub unsent: Arc<Unsent>,
     pub backups: Backups,
     pub etcd: Clients,
     pub gate: Gate,
     pub rejections: Rejections,
-    /// Calls of etcd's v2 API.
+    /// Counters for etcd's v2 API.
     pub(crate) v2: Tally,
-    /// Changes of members that were refused.
+    /// Limits repeated log lines about rejected membership changes.
     pub refusals: Reminder,
-    /// Spans of calls, until they are exported.
+    /// Tracing spans of requests, until they are exported.
     pub spans: Arc<otlp::Queue>,
-    /// Has a receiver for each withdrawal that is under way.
+    /// Has one receiver for each undo task in progress.
     pub(crate) withdrawals: watch::Sender<()>,
     leaving: AtomicBool,
     draining: AtomicBool,
@@ -109,8 +109,8 @@ impl App {
         }))
     }
 
-    /// Take a place among the requests worked on; `None`: there is no more. What frees resources is always taken, and
-    /// whether it does is only asked when there is no place.
+    /// Admits a request, or returns `None` at the limit. A request that `frees` resources is always admitted. `frees`
+    /// is called only at the limit.
     pub fn admit(&self, frees: impl FnOnce() -> bool) -> Option<Admitted> {
         if !self.requests.try_add() {
             if !frees() {
@@ -121,8 +121,8 @@ impl App {
         Some(Admitted { app: self.clone(), kind: Kind::Request })
     }
 
-    /// Waits for a place among the requests worked on, for protocols whose clients do not retry. The caller bounds the
-    /// memory of the requests that wait.
+    /// Waits until a request can be admitted, for protocols whose clients do not retry. The caller must bound the
+    /// memory of the waiting requests.
     ///
     /// # Errors
     /// `overloaded` after the request timeout.
@@ -136,14 +136,17 @@ impl App {
                 return Ok(place);
             }
             if timeout_at(deadline, freed).await.is_err() {
-                let detail = format!("too many requests at once max={}", self.requests.max);
+                let detail = format!(
+                    "too many concurrent requests; retry later, or raise --max-requests max={}",
+                    self.requests.max
+                );
                 let place = self.admit(|| false).ok_or_else(|| Fault::new(Code::Overloaded, detail));
                 return place.inspect_err(|fault| self.rejections.count(fault.code));
             }
         }
     }
 
-    /// Take a place among those who wait.
+    /// Admits a request that waits.
     ///
     /// # Errors
     /// `too_many_waiters`.
@@ -151,10 +154,10 @@ impl App {
         self.bounded(&self.waiters, Kind::Waiter, Code::TooManyWaiters)
     }
 
-    /// Take a place among the open streams.
+    /// Admits a stream.
     ///
     /// # Errors
-    /// `too_many_streams`, or `shutting_down` for a stream that would end with its first frame.
+    /// `too_many_streams`, or `shutting_down` while the node drains, when the stream would end with its first frame.
     pub fn open_stream(&self) -> Result<Admitted, Fault> {
         if self.is_draining() {
             return Err(Leave::Draining.into());
@@ -171,7 +174,10 @@ impl App {
             return Ok(Admitted { app: self.clone(), kind });
         }
         self.rejections.count(code);
-        let detail = format!("this node has no place for another max={}", bound.max);
+        let detail = format!(
+            "this node has reached its limit of concurrent waits or streams; retry later or use another node max={}",
+            bound.max
+        );
         Err(Fault::new(code, detail).with("max", bound.max))
     }
 
@@ -185,18 +191,18 @@ impl App {
         self.draining.load(Ordering::Acquire)
     }
 
-    /// Whether this node drains, or is about to.
+    /// Whether this node is draining or about to drain.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
         self.leaving.load(Ordering::Relaxed)
     }
 
-    /// From now on readiness is refused; all else goes on.
+    /// Makes the readiness check fail from now on. Requests are still served.
     pub fn give_notice(&self) {
         self.leaving.store(true, Ordering::Relaxed);
     }
 
-    /// From now on readiness is refused, streams say good-bye, waits are answered.
+    /// Starts draining: the readiness check fails, streams send `bye`, and waits end.
     pub fn drain(&self) {
         self.give_notice();
         self.draining.store(true, Ordering::Release);
@@ -216,13 +222,13 @@ impl App {
         self.node.is_cut_off()
     }
 
-    /// Id of this node.
+    /// The ID of this node.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.node.id()
     }
 
-    /// Id of the node that leads, if one is known.
+    /// The ID of the leader, if one is known.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.node.leader()
@@ -234,13 +240,13 @@ impl App {
         self.node.read(Store::revision)
     }
 
-    /// Until when a request that begins now is owed an answer.
+    /// The deadline of a request that starts now.
     #[must_use]
     pub fn deadline(&self) -> Instant {
         Instant::now() + self.config.request_timeout.as_duration()
     }
 
-    /// Time a session is good for: from the renewals seen here, else as the leader counts it, else zero.
+    /// A session's remaining TTL: from renewals through this node, otherwise from the leader, otherwise zero.
     pub async fn valid_for(&self, session: SessionId) -> Span {
         if let Some(left) = self.renewals.valid_for(session, Instant::now()) {
             return left.into();
@@ -249,12 +255,13 @@ impl App {
         left.first().copied().flatten().unwrap_or(Duration::ZERO).into()
     }
 
-    /// The same for many, as the leader counts it where it can be asked; for people.
+    /// The remaining TTL of several sessions, for display. It comes from the leader if reachable, otherwise from
+    /// renewals through this node.
     pub async fn validity(&self, sessions: &[SessionId]) -> Vec<Option<Duration>> {
         if sessions.is_empty() {
             return Vec::new();
         }
-        // Whoever reads without a leader does not wait for one.
+        // A read that needs no leader must not wait for one here.
         let deadline = if self.is_cut_off() { Instant::now() } else { self.deadline() };
         let (asked, now) = (self.node.validity(sessions, deadline).await, Instant::now());
         let known = sessions.iter().map(|session| self.renewals.valid_for(*session, now));
@@ -262,13 +269,13 @@ impl App {
     }
 }
 
-/// A new random session id.
+/// Generates a random session ID.
 #[must_use]
 pub fn draw_session(epoch: Epoch) -> SessionId {
     epoch.session(world::random())
 }
 
-/// A counter with a bound.
+/// Counts concurrent requests of one kind against a maximum.
 pub struct Bound {
     now: AtomicUsize,
     pub max: usize,
@@ -301,7 +308,7 @@ impl Bound {
     }
 }
 
-/// A place under a bound; given back on drop.
+/// A slot under a [`ConcurrencyLimit`]. It is released on drop.
 pub struct Admitted {
     app: App,
     kind: Kind,

@@ -1,4 +1,4 @@
-//! Growing pauses between the attempts of one request.
+//! Exponential backoff between the attempts of one request.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 const LONGEST: Duration = Duration::from_millis(200);
 
-/// The next pause.
+/// The length of the next pause, or `None` if no retry is allowed.
 pub struct Backoff(Option<Duration>);
 
 impl Backoff {

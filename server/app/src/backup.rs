@@ -1,4 +1,4 @@
-//! ② Backups: the whole state at one revision, and how those fare that the node saves by itself.
+//! Creates backups, which hold the whole state at one revision, and keeps statistics on the node's scheduled backups.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -14,17 +14,17 @@ use crate::read::Freshness;
 use crate::rest::Leave;
 use crate::{App, Caller, Fault};
 
-/// Backups that callers may read from one node at once. Each takes a thread.
+/// The number of backups that clients may download from one node at once. Each uses a thread.
 const AT_ONCE: usize = 4;
-/// For the checkpoint that a backup is made from, which may have to write all there is.
+/// The timeout for the checkpoint that a backup is made from, which may have to write the whole state.
 const CHECKPOINT: Duration = Duration::from_mins(1);
 
-/// What a node knows of backups.
+/// This node's backup slots and statistics.
 pub struct Backups {
     places: Arc<Semaphore>,
-    /// When the newest one in `snapshot_dir` was saved, in seconds of the Unix epoch; 0 if there is none.
+    /// When the newest backup in `snapshot_dir` was saved, in Unix seconds, or 0 if there is none.
     pub last_success: AtomicU64,
-    /// Of saving there.
+    /// Failed attempts to save a backup in `snapshot_dir`.
     pub failures: AtomicU64,
 }
 
@@ -38,21 +38,22 @@ impl Default for Backups {
 impl Backups {
     pub(crate) fn place(&self) -> Result<OwnedSemaphorePermit, Fault> {
         self.places.clone().try_acquire_owned().map_err(|_| {
-            let detail = format!("this node has no place for another snapshot max={AT_ONCE}");
+            let detail = format!("this node is already serving the maximum number of snapshots; retry later or use another node max={AT_ONCE}");
             Fault::new(Code::TooManyStreams, detail).with("max", AT_ONCE)
         })
     }
 }
 
-/// A backup for a caller.
+/// Starts a backup for a client.
 ///
 /// # Errors
-/// This node does not get to where it may look, has no place for another, or no room for a checkpoint.
+/// This node cannot reach the required freshness in time, is serving too many backups, or has no disk space for a
+/// checkpoint.
 pub async fn open(app: &App, caller: &Caller, freshness: Freshness) -> Result<Backup, Fault> {
     make(app, caller, freshness, Some(app.backups.place()?)).await
 }
 
-/// A linearizable backup for the node itself, whose place no caller can take.
+/// Starts a linearizable backup for the node itself. It needs no slot, so clients cannot block it.
 ///
 /// # Errors
 /// As [`open`].
@@ -83,7 +84,7 @@ async fn make(
     app.settle(caller, &Selection::Prefix(Vec::new()), freshness).await?;
     let backup = app.node.backup(app.config.idle_timeout.as_duration(), place);
     let Ok(backup) = tokio::time::timeout(CHECKPOINT, backup).await else {
-        let detail = "the checkpoint for a snapshot was not written within a minute: no core is idle, and it gives way to all other work, or else the disk is slow. It goes on: ask again, or ask another node";
+        let detail = "the checkpoint for the snapshot was not written within a minute: either the disk is slow, or no CPU is idle and checkpoints have the lowest priority. It is still being written; retry, or use another node";
         return Err(Fault::new(Code::NotReady, detail));
     };
     backup.map_err(|error| {
@@ -95,6 +96,6 @@ async fn make(
                 Code::Internal
             }
         };
-        Fault::new(code, format!("no snapshot: {error}"))
+        Fault::new(code, format!("cannot create the snapshot: {error}"))
     })
 }

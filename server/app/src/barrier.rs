@@ -1,4 +1,5 @@
-//! ② Barriers: gates, and meetings that begin once all have come. Entering and leaving are in [`entry`].
+//! Barriers: gates that are opened explicitly, and cyclic and double barriers that trip when all parties have arrived.
+//! Entering and leaving are in [`entry`].
 
 mod entry;
 
@@ -13,7 +14,7 @@ use crate::{App, Caller, Fault};
 
 pub use entry::{Entered, Entering, Left, Place, leave, leaving};
 
-/// How barriers are read.
+/// Reads and lists barriers.
 pub static BARRIERS: Family<Shown> = Family {
     recipe: barrier::NAME,
     names: barrier::names,
@@ -21,26 +22,26 @@ pub static BARRIERS: Family<Shown> = Family {
     is_whole: true,
 };
 
-/// Parties and missing members named in one answer.
+/// The maximum number of parties, and of missing members, in one response.
 const NAMED: usize = 100;
 
-/// A barrier as it is shown.
+/// A barrier as clients see it.
 #[derive(Debug, Clone)]
 pub struct Shown {
     pub barrier: Barrier,
-    /// Who is there, the first of them.
+    /// The first of the parties that have arrived.
     pub present: Vec<Party>,
-    /// Declared members that are not, the first of them.
+    /// The first of the declared members that have not arrived.
     pub missing: Vec<String>,
-    /// How long it stays after somebody was last at it, if not until it is deleted.
+    /// How long the barrier is kept after its last use. `None` keeps it until it is deleted.
     pub ttl: Option<Millis>,
 }
 
-/// What became of a new barrier.
+/// The result of [`create`].
 pub struct Created {
-    /// `None` if it is gone already.
+    /// `None` if the barrier has already been deleted.
     pub barrier: Option<Shown>,
-    /// There was none before, or another one.
+    /// No barrier had this name, or it had a different configuration.
     pub is_new: bool,
 }
 
@@ -53,16 +54,16 @@ fn shown(view: View<'_>, name: &str) -> Option<Shown> {
     })
 }
 
-/// Declared members that are not at the barrier, the first of them.
+/// The first of the declared members that have not arrived at the barrier.
 #[must_use]
 pub fn missing(app: &App, name: &str) -> Vec<String> {
     app.node.read(|store| barrier::missing(store.view(), name, NAMED))
 }
 
-/// Make a barrier, or change one that nobody is at.
+/// Creates a barrier, or reconfigures one that has no parties.
 ///
 /// # Errors
-/// It is otherwise, and somebody is at it.
+/// The barrier has a different configuration and is in use.
 pub async fn create(app: &App, caller: Caller, create: Create) -> Result<Done<Created>, Fault> {
     if create.ttl.is_some() {
         app.needs(Level::TWO, caller.deadline).await?;
@@ -76,18 +77,18 @@ pub async fn create(app: &App, caller: Caller, create: Create) -> Result<Done<Cr
     })
 }
 
-/// Remove a barrier; it breaks for those who wait.
+/// Deletes a barrier, which breaks it for all waiters.
 ///
 /// # Errors
-/// There is none of that name.
+/// There is no such barrier.
 pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<Done<u64>, Fault> {
     Ok(app.run(caller, Operation::Delete(name.into())).await?.map(|_| 1))
 }
 
-/// Remove all barriers whose names start with `prefix`.
+/// Deletes all barriers whose names start with `prefix`, and returns their number.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn delete_named(app: &App, caller: &Caller, prefix: &str) -> Result<Done<u64>, Fault> {
     app.delete_named(caller, prefix, Operation::DeleteNamed, |outcome| match outcome {
         Outcome::DeletedNamed(forgotten) => Some(forgotten),
@@ -96,17 +97,19 @@ pub async fn delete_named(app: &App, caller: &Caller, prefix: &str) -> Result<Do
     .await
 }
 
-/// Open or close a gate; one that is not there is made.
+/// Opens or closes a gate, and creates it if it does not exist.
 ///
 /// # Errors
-/// It is no gate.
+/// The barrier is not a gate.
 pub async fn set_open(app: &App, caller: Caller, name: &str, open: bool) -> Result<Done<bool>, Fault> {
     Ok(app.run(caller, Operation::Turn(name.into(), open)).await?.map(|_| open))
 }
 
-/// Wait until a gate is open: now, or at any time after the revision `after`, which is that of the call if not given. Nobody
-/// has a place in a line: to wait on is to ask again, on any node. So `keep` only says that a gate which is still closed at
-/// the end is no fault. Answers whether it was open.
+/// Waits until a gate is open, or has been open at any time after the revision `after` (default: the current revision).
+/// Returns whether it was open.
+///
+/// There is no wait queue, so a client continues to wait by repeating the request on any node. `keep` only means that a
+/// gate that is still closed after `wait` is not an error.
 ///
 /// # Errors
 /// There is no such gate, or it is closed.
@@ -147,13 +150,13 @@ pub async fn wait(
     })
 }
 
-/// There is no such barrier.
+/// The `barrier_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> Fault {
     Fault::new(Code::BarrierNotFound, format!("no such barrier barrier={name}")).with("barrier", name)
 }
 
-/// Why a barrier was not changed, or not passed.
+/// Converts a barrier rejection into an API error.
 #[must_use]
 pub fn fault(refusal: &barrier::Refusal) -> Fault {
     use barrier::Refusal;
@@ -161,50 +164,54 @@ pub fn fault(refusal: &barrier::Refusal) -> Fault {
         Refusal::NotFound => Fault::new(Code::BarrierNotFound, "no such barrier"),
         Refusal::OtherKind(kind) => {
             let detail = match kind {
-                Kind::Gate => "it is a gate: it opens, closes and is awaited",
-                Kind::Cyclic => "it is a cyclic barrier: one enters it",
-                Kind::Double => "it is a double barrier: one enters and leaves it",
+                Kind::Gate => "the barrier is a gate; open it, close it or wait for it",
+                Kind::Cyclic => "the barrier is a cyclic barrier; enter it instead",
+                Kind::Double => "the barrier is a double barrier; enter or leave it instead",
             };
             Fault::new(Code::AlreadyExists, detail).with("kind", word(*kind))
         }
         Refusal::InUse(config) => {
-            let detail = "it is otherwise, and somebody is at it";
+            let detail = "the barrier exists with a different configuration and is in use; retry when no party is at it";
             let fault = Fault::new(Code::AlreadyExists, detail).with("kind", word(config.kind));
             fault.with("parties", config.parties)
         }
         Refusal::Waiting(waiting, parties) => {
-            let detail = format!("not all have come waiting={waiting} parties={parties}");
+            let detail = format!("not all parties have arrived waiting={waiting} parties={parties}");
             Fault::new(Code::BarrierWaiting, detail).with("waiting", waiting).with("parties", parties)
         }
         Refusal::Broken(generation, why) => broken(*generation, *why),
-        Refusal::NotMember(id) => {
-            Fault::new(Code::MemberNotFound, format!("not one of the declared members id={id}"))
-                .with("id", id)
+        Refusal::NotMember(id) => Fault::new(
+            Code::MemberNotFound,
+            format!("the id is not a declared member of the barrier id={id}"),
+        )
+        .with("id", id),
+        Refusal::NotInside => {
+            Fault::new(Code::NotHolder, "the party is not at the barrier, or entered it with another session")
         }
-        Refusal::NotInside => Fault::new(Code::NotHolder, "it is not at the barrier, or in another session"),
-        Refusal::TooManyWaiters(limit) => {
-            Fault::new(Code::TooManyWaiters, format!("as many wait as may wait max={limit}"))
-                .with("max", limit)
-        }
+        Refusal::TooManyWaiters(limit) => Fault::new(
+            Code::TooManyWaiters,
+            format!("the barrier has reached its limit of waiters; retry later max={limit}"),
+        )
+        .with("max", limit),
         Refusal::NoSuchGeneration(current) => {
-            let detail = format!("there was no such generation yet current={current}");
+            let detail = format!("the barrier has not reached that generation yet current={current}");
             Fault::argument("generation", detail).with("current", current)
         }
     }
 }
 
-/// That generation did not come to pass.
+/// The error for a generation that broke, or whose outcome is no longer known.
 fn broken(generation: u64, why: Why) -> Fault {
     let reason = reason(why);
     let what = match why {
-        Why::Forgotten => "nobody knows any more whether the generation came to pass",
-        _ => "the generation did not come to pass",
+        Why::Forgotten => "the outcome of the barrier's generation is no longer known",
+        _ => "the barrier broke before all parties arrived",
     };
     let detail = format!("{what} generation={generation} reason={reason}");
     Fault::new(Code::BarrierBroken, detail).with("generation", generation).with("reason", reason)
 }
 
-/// The word for a kind of barrier.
+/// The API name of a kind of barrier.
 fn word(kind: Kind) -> &'static str {
     match kind {
         Kind::Gate => "gate",

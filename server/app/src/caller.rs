@@ -1,4 +1,4 @@
-//! Who asks: in whose name, under which guards and key, since when, and until when an answer is owed.
+//! Defines [`Caller`], the protocol-independent context of a request.
 
 use std::sync::Arc;
 
@@ -9,32 +9,32 @@ use tokio::time::Instant;
 
 use crate::access::dry_run::Trial;
 
-/// See the module.
+/// The principal, guards, idempotency key and deadline of a request.
 #[derive(Debug, Clone)]
 pub struct Caller {
     pub principal: Principal,
-    /// The token or password by which it is known.
+    /// The token or password with which the principal authenticated.
     pub basis: Option<Basis>,
-    /// Its rights, if it may write something that it may not read.
+    /// The principal's rights, if it may write something that it may not read. Replies are then redacted.
     pub blind: Option<Arc<Rights>>,
     /// The request's state in the dry run of authentication.
     pub trial: Option<Arc<Trial>>,
-    /// What must be held for the change to be made.
+    /// Conditions that must hold for the write to be applied.
     pub guards: Vec<Condition>,
-    /// The client's name for this call, by which a retry finds what the first one did.
+    /// The client's idempotency key, by which a retry gets the result of the first attempt.
     pub idempotency: Option<Idempotency>,
-    /// A retry may wait for another time than the first request. Below level 3 it may not: this is the fingerprint with
-    /// the wait, if there is one.
+    /// The request fingerprint including the wait time, if there is one. Below feature level 3, a retry had to use the
+    /// same wait time as the first attempt.
     pub former_fingerprint: Option<u64>,
-    /// Which of its session's claims it speaks of.
+    /// Which of its session's claims the request refers to.
     pub claim: ClaimId,
-    /// When the request came: a session that it opens is certainly good from then on.
+    /// When the request arrived. The TTL of a session that it opens can safely be counted from this time.
     pub received: Instant,
     pub deadline: Instant,
 }
 
 impl Caller {
-    /// One without conditions and names.
+    /// A caller without guards, idempotency key or claim name.
     #[must_use]
     pub fn new(principal: Principal, received: Instant, deadline: Instant) -> Self {
         let (guards, claim) = (Vec::new(), ClaimId::UNNAMED);
@@ -52,7 +52,7 @@ impl Caller {
         }
     }
 
-    /// What goes into the log.
+    /// Builds the command to propose for `action`.
     #[must_use]
     pub fn command(self, action: Action) -> Command {
         let action = match self.basis {
@@ -62,15 +62,15 @@ impl Caller {
         Command { principal: self.principal, idempotency: self.idempotency, guards: self.guards, action }
     }
 
-    /// The same caller without conditions, for what takes something back.
+    /// The same principal without guards, idempotency key or claim name, for undoing an operation.
     #[must_use]
     pub fn unconditional(&self) -> Self {
         let (basis, blind) = (self.basis, self.blind.clone());
         Self { basis, blind, ..Self::new(self.principal.clone(), self.received, self.deadline) }
     }
 
-    /// The n-th part of a change that takes several entries: the first carries the client's key, the others keys
-    /// derived from it.
+    /// The caller for part `n` of a write that needs several log entries. Part 0 uses the client's idempotency key, and
+    /// later parts use keys derived from it.
     #[must_use]
     pub fn part(&self, n: u64) -> Self {
         let mut part = self.clone();
@@ -83,13 +83,14 @@ impl Caller {
         part
     }
 
-    /// The part of a call that takes it back. Its key, once used, tells a retry so.
+    /// The caller for the part that undoes this request. Once its derived key is used, a retry can tell that the
+    /// request was undone.
     #[must_use]
     pub fn taking_back(&self) -> Self {
         Self { guards: Vec::new(), ..self.part(u64::MAX) }
     }
 
-    /// The same caller, owed an answer by another moment.
+    /// The same caller with a different deadline.
     #[must_use]
     pub fn until(self, deadline: Instant) -> Self {
         Self { deadline, ..self }

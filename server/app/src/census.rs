@@ -1,7 +1,8 @@
-//! ② The census: sums over all locks, queues and subscriptions, for metrics.
+//! Computes totals over all locks, queues and subscriptions, for metrics.
 //!
-//! The state keeps no such sums, so they are counted: [`SLICE`] objects under one hold of its lock, [`STEP`] of a family for
-//! one caller. Where there are more the next caller goes on, and all are told the last count that was finished, with its age.
+//! The state does not maintain these totals, so they are counted incrementally: [`SLICE`] objects per acquisition of
+//! the state lock, and at most [`STEP`] objects of a resource type per scrape. The next scrape continues an unfinished
+//! count. Every scrape gets the last finished count and its age.
 
 mod subscriptions;
 
@@ -24,7 +25,7 @@ const STEP: usize = 10_000;
 
 type Names = fn(View<'_>, &str, Option<&str>, usize) -> Vec<String>;
 
-/// See the module.
+/// The unfinished and the last finished count for each resource type.
 #[derive(Default)]
 pub struct Census {
     locks: Mutex<Rounds<Locks>>,
@@ -48,22 +49,23 @@ pub struct Locks {
 #[derive(Clone, Default)]
 pub struct Queues {
     pub all: u64,
-    /// Messages in the order of [`Backlog::states`], but for dead letters.
+    /// Message counts in the order of [`Backlog::states`], excluding dead letters.
     pub messages: [u64; 5],
     /// Messages in queues whose names end with [`DEAD`].
     pub dead: u64,
-    /// Of all messages but those.
+    /// The age of the oldest message, excluding dead letters.
     pub oldest: Duration,
-    /// The same of the queues that have ready messages.
+    /// Like `oldest`, but only over queues that have ready messages.
     pub oldest_of_backlog: Duration,
     /// The sum of [`Backlog::dropped`].
     pub dropped: u64,
-    /// Queues with messages for which there was no place among the named.
+    /// Non-empty queues that are not reported by name, because of the limit on named queues.
     pub unnamed: u64,
     named: BTreeMap<Urgency, Backlog>,
 }
 
-/// Dead letters are old by their nature, and must not take the place of a queue that is stuck.
+/// The order in which queues are reported by name. Dead letters are naturally old, so their queues rank last and cannot
+/// displace a stuck queue.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Urgency {
     is_alive: bool,
@@ -72,7 +74,7 @@ struct Urgency {
 }
 
 impl Census {
-    /// `None` until all have been counted once.
+    /// Totals over all locks. `None` until the first count has finished.
     pub async fn locks(&self, app: &App) -> Option<Count<Locks>> {
         let add = |sum: &mut Locks, view: View<'_>, name: &str| {
             sum.all += 1;
@@ -81,7 +83,7 @@ impl Census {
         self.locks.lock().await.go_on(app, lock::names, add).await
     }
 
-    /// The same; ages are as of the log time `now`.
+    /// Totals over all queues, with ages as of the log time `now`. `None` until the first count has finished.
     pub async fn queues(&self, app: &App, now: Timestamp) -> Option<Count<Queues>> {
         let add = |sum: &mut Queues, view: View<'_>, name: &str| {
             if let Some(backlog) = queue::backlog(view, name) {
@@ -93,7 +95,7 @@ impl Census {
 }
 
 impl Queues {
-    /// The queues with the oldest messages, each with the age of its oldest.
+    /// The queues with the oldest messages, each with the age of its oldest message.
     pub fn named(&self) -> impl Iterator<Item = (&str, Duration, &Backlog)> {
         self.named.iter().rev().map(|(urgency, backlog)| (urgency.name.0.as_str(), urgency.age, backlog))
     }
@@ -122,13 +124,13 @@ impl Queues {
 
 #[derive(Default)]
 struct Rounds<T> {
-    /// With the last name that is in it.
+    /// The unfinished count, and the last name that it includes.
     under_way: Option<(Count<T>, Option<String>)>,
     finished: Option<Count<T>>,
 }
 
 impl<T: Clone + Default> Rounds<T> {
-    /// A caller that goes away leaves the count as far as it has come.
+    /// Continues the count and returns the last finished one. If the future is dropped, its progress is kept.
     async fn go_on(
         &mut self,
         app: &App,

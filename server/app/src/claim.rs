@@ -1,7 +1,9 @@
-//! ② A claim with a line behind it: try, wait, keep. The same for locks, semaphores, elections, barriers and receivers.
+//! The shared logic for claims with a wait queue: locks, semaphores, elections, barriers and queue receivers. A request
+//! can try once, wait, or keep its position beyond the wait.
 //!
-//! A kind of claim says how it is made, found in the state and taken back ([`Claim`]); all else is here. What has to wait
-//! is a [`Waiting`]: it knows nothing of the request it came from.
+//! Each resource type implements [`Claim`] to define how its claim is proposed, found in the state and withdrawn.
+//! Everything else is in this module. A claim that has to wait becomes a `ClaimWaiter`, which no longer depends on the
+//! protocol request that it came from.
 
 mod following;
 mod identity;
@@ -26,125 +28,134 @@ pub use line::{
 };
 pub(crate) use make::Made;
 
-/// A kind of claim, with what this one asks for.
+/// One request's claim on a resource, implemented once per resource type.
 ///
-/// The claim is one or several keys attached to its session. What happens to them wakes who waits; that they are gone
-/// does not have to mean that the claim is: [`Claim::poll`] says what is so.
+/// A claim is stored as one or more keys attached to its session. A change to these keys wakes the waiter. The keys can
+/// disappear while the claim lives on, so only [`Claim::current_status`] is authoritative.
 pub trait Claim: Send + Sync + 'static {
-    /// What is granted.
+    /// What the client receives when the claim is granted.
     type Grant: Send + Sync + 'static;
-    /// A place in the line.
+    /// A position in the wait queue.
     type Place: Send + Sync + 'static;
 
-    /// What makes the claim. Made again by the same session it is the same claim, however it stands by then.
+    /// The operation that makes the claim. If the same session repeats it, it refers to the same claim in its current
+    /// state.
     fn operation(&self) -> recipes::Operation;
 
-    /// What takes the claim back if it is still in the line, and does nothing otherwise.
+    /// The operation that removes the claim from the wait queue. It does nothing if the claim is not waiting.
     fn withdrawal(&self, session: SessionId) -> recipes::Operation;
 
-    /// What a session has by it, granted or not, and what gives that back. Nothing, if other requests cannot share it.
+    /// The resources that the session holds or waits for through this claim, each with the operation that releases it.
+    /// Empty if other requests cannot share the claim.
     fn stakes(&self, session: SessionId) -> Stakes;
 
-    /// Whether the session still has what an earlier request was granted. What is over of it is taken out.
+    /// Whether the session still holds what an earlier request was granted. Removes the parts that have ended from
+    /// `grant`.
     fn still_has(&mut self, store: &Store, grant: &mut Self::Grant) -> bool;
 
-    /// How the claim stands by the answer of the log; `None` for an answer to something else.
+    /// The claim's status according to a log entry's outcome. `None` if the outcome belongs to another operation.
     fn answered(&mut self, outcome: recipes::Outcome) -> Option<TurnOf<Self>>;
 
-    /// The refusal of a try that has somebody in its way; `None` for any other refusal.
+    /// The conflict, if an attempt without waiting was rejected because of other holders or waiters. `None` for any
+    /// other rejection.
     fn in_the_way(&self, refusal: recipes::Refusal) -> Option<Missed>;
 
-    /// What to watch while it waits: see [`in_line`].
+    /// What to watch while the claim waits. See [`wait_queue_selection`].
     fn watched(&self, store: &Store, session: SessionId) -> Vec<Selection>;
 
-    /// How the session's claim stands. `last` is the first of its keys when it was last looked at; that may be gone.
+    /// Reads the status of the session's claim. `last` is the claim's first key at the previous read, and may no longer
+    /// exist.
     fn poll(&mut self, store: &Store, session: SessionId, last: Option<&Key>) -> TurnOf<Self>;
 
-    /// Whether a turn is on the terms of this claim. The session may have lost it since, and made one on others.
+    /// Whether a status has the terms of this request, such as its mode. The session may have lost this claim and made
+    /// another with different terms.
     fn fits(&self, _: &TurnOf<Self>) -> bool {
         true
     }
 
-    /// Whose the grant is.
+    /// The session that holds the grant.
     fn holder(&self, grant: &Self::Grant) -> SessionId;
 
-    /// What is to say about a place.
+    /// Converts a position into the form that all resource types report.
     fn standing(&self, place: &Self::Place) -> Standing;
 
-    /// Why it was not granted, in the words of what was claimed.
+    /// The resource-specific error for a claim that was not granted.
     fn missed(&self, app: &App, missed: Missed) -> Fault;
 
-    /// Asked when the turn has come although the claim was just taken back: whether that is a yes. Some turns are a no: at a
-    /// barrier that is broken, or for more permits than there are.
+    /// Whether a grant that arrived while the claim was being withdrawn counts as a success. Some grants carry a
+    /// failure: a broken barrier, or a request for more permits than the limit.
     fn holds_good(&self, _: &Self::Grant) -> bool {
         true
     }
 
-    /// Since when it is held, if that is longer than it should be.
+    /// When the hold began, if it has lasted longer than it should.
     fn overdue(&self, _: &Self::Grant) -> Option<Timestamp> {
         None
     }
 
-    /// Whether the claim is over with its grant, as behind a cyclic barrier: nothing is held that has to be kept alive.
+    /// Whether the claim ends with its grant, as at a cyclic barrier, so that there is no hold to keep alive.
     fn ends(&self, _: &App, _: &Self::Grant) -> bool {
         false
     }
 
-    /// Whether it only asks what became of it, which a claim that has ended may.
+    /// Whether the request only queries a past outcome, which is allowed for a claim that has ended.
     fn asks_of_the_past(&self, _: &Store) -> bool {
         false
     }
 
-    // The rest is for claims that are handed something, as a receiver is handed messages. Only the answer of the log says
-    // what that is, or which place in the line it has: [`Claim::withdrawal`] is asked after that. What is assigned to it
-    // while it waits it takes by [`Claim::operation`], made again, before its caller is answered.
+    // The remaining items are for deliveries: claims that receive something, as a queue receiver gets messages. Only
+    // the log's reply says what was delivered or which position the claim has, so [`Claim::withdraw_operation`] is
+    // called after that reply. A waiter collects what was assigned to it by proposing [`Claim::operation`] again before
+    // it responds.
 
+    /// Whether this claim is a delivery.
     const IS_HANDED: bool = false;
 
-    /// What gives back what its next operation hands to a caller that is gone.
+    /// Builds the undo that returns what the next operation delivers, in case the client has disconnected.
     fn give_back(&self) -> Option<GiveBack> {
         None
     }
 
-    /// Whether the answer needs more than the log has said: then this node catches up while all can still go back.
+    /// Whether the response needs state beyond the log's reply. If so, this node catches up while the delivery can
+    /// still be undone.
     fn is_told_from_state(&self, _: &Self::Grant) -> bool {
         false
     }
 
-    /// Whether the fault says that its place is gone: what was assigned to it was not taken in time.
+    /// Whether the error means that the claim lost its position, because it did not collect its assignment in time.
     fn has_lost_its_place(&self, _: &Fault) -> bool {
         false
     }
 
-    /// Make ready to stand in line anew.
+    /// Resets the claim so that it can join the wait queue again.
     fn begin_anew(&mut self, _: &App) {}
 
-    /// What a wait is answered with that ran out. `None`: with a fault.
+    /// The result of a wait that timed out. `None` makes the timeout an error.
     fn nothing(&self) -> Option<Self::Grant> {
         None
     }
 
-    /// Whether some of what it did stays when it is taken back.
+    /// Whether a part of the request's effect remains after the claim is withdrawn.
     fn has_effect(&self) -> bool {
         false
     }
 }
 
-/// The turn of a kind of claim.
+/// The status of a claim of type `C`: granted, waiting or gone.
 pub type TurnOf<C> = Turn<<C as Claim>::Grant, <C as Claim>::Place>;
 
-/// How a claim was answered.
+/// The successful result of a claim request.
 pub enum Claimed<C: Claim> {
     Granted(C::Grant, Valid),
-    /// It keeps its place in the line, as long as its session lives.
+    /// The claim is not granted yet, and keeps its position in the wait queue as long as its session lives.
     Kept(C::Place, Standing, Valid),
 }
 
-/// How long a caller can rely on an answer: from when it sent its request, for `waited` and then for `valid_for`.
+/// How long a client can rely on a response: for `waited` plus `valid_for`, counted from when it sent the request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Valid {
-    /// How long the request had been here when it was granted, or less.
+    /// A lower bound on the time between the request's arrival and the grant.
     pub waited: Duration,
-    /// Of the session.
+    /// The session's remaining TTL.
     pub valid_for: Span,
 }

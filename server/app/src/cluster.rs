@@ -1,4 +1,4 @@
-//! ② The cluster as one: its settings, and how much of its history is kept.
+//! Cluster-wide operations: status, settings and history compaction. Submodules cover membership, backups and health.
 
 use coracle_api::{ByteSize, Code, Span};
 use coracle_raft::node::{SettingsChange, SettingsError, Status, Wishes};
@@ -7,7 +7,8 @@ use coracle_store::{Action, HistoryError, Level, Outcome, Revision, Settings, St
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// How this node is, and what it sees of the others; also without a leader, which is when people ask.
+/// This node's status and its view of the other members. It works without a leader, which is when operators need it
+/// most.
 #[must_use]
 pub fn status(app: &App) -> Status {
     app.node.status()
@@ -19,19 +20,19 @@ pub fn epoch_and_incarnation(app: &App) -> (u64, Option<u64>) {
     app.node.read(|store| (store.epoch().0, store.incarnation().map(|id| id.0)))
 }
 
-/// What all members can do.
+/// The cluster's feature level, which all members support.
 #[must_use]
 pub fn level(app: &App) -> Level {
     app.node.read(Store::level)
 }
 
-/// Change settings. Answers all of them.
+/// Changes cluster settings, and returns all settings.
 ///
 /// # Errors
-/// They are given by the flags of the nodes, or the leader is too old to change them.
+/// The settings are fixed by the voters' flags, or the leader is too old to change them.
 pub async fn configure(app: &App, caller: Caller, wishes: Wishes) -> Result<Done<Settings>, Fault> {
     if caller.basis.is_some() {
-        // The leader makes the entry, and is told only the principal.
+        // The leader builds the entry and gets only the principal, so a no-op entry verifies the credentials first.
         Done::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
     }
     let Caller { principal, guards, idempotency, deadline, .. } = caller;
@@ -43,19 +44,19 @@ pub async fn configure(app: &App, caller: Caller, wishes: Wishes) -> Result<Done
     Ok(Done { revision, replayed, outcome })
 }
 
-/// How much of the history is forgotten.
+/// How much history to compact.
 #[derive(Debug, Clone, Copy)]
 pub enum Forget {
-    /// All up to this revision.
+    /// Everything up to this revision.
     UpTo(Revision),
-    /// All but the last so many revisions.
+    /// Everything except this number of the newest revisions.
     AllBut(u64),
 }
 
-/// Forget history. Answers the oldest revision that can still be read.
+/// Compacts the history. Returns the oldest revision that can still be read.
 ///
 /// # Errors
-/// The revision is not there yet, and what can go wrong with any change.
+/// The revision is in the future, or the write fails.
 pub async fn compact(app: &App, caller: Caller, forget: Forget) -> Result<Done<Revision>, Fault> {
     app.barrier(caller.deadline).await?;
     let newest = app.revision();
@@ -75,7 +76,7 @@ pub async fn compact(app: &App, caller: Caller, forget: Forget) -> Result<Done<R
             Outcome::Compacted(compacted) => Ok(compacted),
             other => Err(Fault::odd(&other)),
         })?;
-        // One entry forgets a bounded slice; when it no longer moves it is done.
+        // One entry compacts a bounded amount. Stop when an entry makes no more progress.
         if done.outcome >= target || (part > 0 && done.outcome <= reached) {
             return Ok(done);
         }
@@ -89,13 +90,12 @@ impl From<SettingsError> for Fault {
             SettingsError::Flags(wishes) => {
                 let flags = flags(&wishes);
                 let detail = format!(
-                    "all voters are started with {flags}, which would change it back: give them another value there, or take the flag away, and restart them one after the other"
+                    "all voters run with {flags}, which would override this change; change or remove the flag on every voter, and restart them one at a time"
                 );
                 Self::new(Code::SetByFlags, detail).with("flags", flags)
             }
             SettingsError::OldLeader => {
-                let detail =
-                    "the leader is of an older version: upgrade it, or make another member the leader";
+                let detail = "the leader runs an older version that cannot change settings; upgrade it, or transfer leadership to another member";
                 Self::new(Code::NotImplemented, detail)
             }
             SettingsError::Circumstance(circumstance) => circumstance.into(),
@@ -103,7 +103,7 @@ impl From<SettingsError> for Fault {
     }
 }
 
-/// As they are given to `coracle serve`.
+/// Formats settings as flags of `coracle serve`.
 fn flags(wishes: &Wishes) -> String {
     let size = |flag: &str, size: Option<u64>| size.map(|size| format!("--{flag} {}", ByteSize(size)));
     let age = wishes.history_age.map(|age| Span::from_millis_saturating(age.0));

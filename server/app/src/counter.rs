@@ -1,4 +1,4 @@
-//! ② Counters: add, set, read.
+//! Counters: signed integers that clients add to, set and read atomically.
 
 use coracle_api::Code;
 use coracle_recipes::counter::{self, Add, Counter, Operation, Outcome, Set};
@@ -9,7 +9,7 @@ use crate::look::Family;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// How counters are read.
+/// Reads and lists counters.
 pub static COUNTERS: Family<Counter> = Family {
     recipe: counter::NAME,
     names: counter::names,
@@ -17,20 +17,20 @@ pub static COUNTERS: Family<Counter> = Family {
     is_whole: false,
 };
 
-/// What a counter is now, and was before.
+/// A counter's value after and before a write.
 #[derive(Debug, Clone, Copy)]
 pub struct Counted {
     pub value: i64,
     pub previous: i64,
 }
 
-/// A counter as this node knows it; one that was never written is 0.
+/// Reads a counter from this node's state. A counter that was never written is 0.
 #[must_use]
 pub fn read(app: &App, name: &str) -> (Counter, Revision) {
     app.node.read(|store| (counter::read(store.view(), name), store.revision()))
 }
 
-/// Add to a counter.
+/// Adds to a counter.
 ///
 /// # Errors
 /// The sum is out of bounds.
@@ -38,18 +38,18 @@ pub async fn add(app: &App, caller: Caller, add: Add) -> Result<Done<Counted>, F
     change(app, caller, Operation::Add(add)).await
 }
 
-/// Set a counter.
+/// Sets a counter.
 ///
 /// # Errors
-/// It has changed.
+/// The precondition does not hold.
 pub async fn set(app: &App, caller: Caller, set: Set) -> Result<Done<Counted>, Fault> {
     change(app, caller, Operation::Set(set)).await
 }
 
-/// Forget a counter: it is 0 again.
+/// Deletes a counter, which then reads as 0.
 ///
 /// # Errors
-/// It has changed.
+/// The precondition does not hold.
 pub async fn delete(
     app: &App,
     caller: Caller,
@@ -59,10 +59,10 @@ pub async fn delete(
     change(app, caller, Operation::Delete(name.into(), precondition)).await
 }
 
-/// Forget all counters whose names start with `prefix`.
+/// Deletes all counters whose names start with `prefix`, and returns their number.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn delete_named(app: &App, caller: &Caller, prefix: &str) -> Result<Done<u64>, Fault> {
     app.delete_named(caller, prefix, Operation::DeleteNamed, |outcome| match outcome {
         Outcome::DeletedNamed(forgotten) => Some(forgotten),
@@ -78,16 +78,20 @@ async fn change(app: &App, caller: Caller, operation: Operation) -> Result<Done<
     })
 }
 
-/// Why a counter was not changed.
+/// Converts a counter rejection into an API error.
 #[must_use]
 pub fn fault(refusal: &counter::Refusal) -> Fault {
     match refusal {
         counter::Refusal::OutOfRange(value, min, max) => {
-            let detail = format!("the counter stays as it is value={value} min={min} max={max}");
+            let detail = format!(
+                "the result would be out of range, so the counter was not changed value={value} min={min} max={max}"
+            );
             Fault::new(Code::OutOfRange, detail).with("value", value).with("min", min).with("max", max)
         }
         counter::Refusal::Changed(value, revision) => {
-            let detail = format!("the counter is otherwise value={value} current_revision={revision}");
+            let detail = format!(
+                "precondition failed: the counter is at a different revision value={value} current_revision={revision}"
+            );
             Fault::new(Code::RevisionMismatch, detail)
                 .with("value", value)
                 .with("current_revision", revision.0)

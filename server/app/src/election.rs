@@ -1,4 +1,4 @@
-//! ② Elections: one leader, what it says, and the line of candidates.
+//! Elections: one leader, the value that it proclaims, and a wait queue of candidates.
 
 use coracle_api::Code;
 use coracle_recipes::election::{
@@ -12,7 +12,7 @@ use crate::look::Family;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// How elections are read: also one in which nobody stands, which is vacant.
+/// Reads and lists elections. An election without candidates reads as vacant.
 pub static ELECTIONS: Family<Shown> = Family {
     recipe: NAME,
     names: election::names,
@@ -20,26 +20,26 @@ pub static ELECTIONS: Family<Shown> = Family {
     is_whole: true,
 };
 
-/// The claim on the lead.
+/// A candidate's claim to the leadership.
 pub struct Campaign(pub election::Campaign);
 
-/// What the leader says, and since which revision.
+/// The leader's proclaimed value, and the revision at which it was set.
 ///
 /// # Errors
-/// Nobody leads.
+/// The election has no leader.
 pub fn said(app: &App, name: &str) -> Result<Done<(Candidacy, Revision)>, Fault> {
     let (said, revision) = app.node.read(|store| (election::said(store.view(), name), store.revision()));
     let vacant = || {
-        let detail = format!("nobody leads election={name}");
+        let detail = format!("the election has no leader election={name}");
         Fault::new(Code::ElectionVacant, detail).with("election", name).at_revision(revision)
     };
     Ok(Done { revision, replayed: false, outcome: said.ok_or_else(vacant)? })
 }
 
-/// Say something else as the leader.
+/// Changes the leader's proclaimed value.
 ///
 /// # Errors
-/// The session (with that token) does not lead.
+/// The session is not the leader, or the fencing token does not match.
 pub async fn proclaim(
     app: &App,
     caller: Caller,
@@ -50,15 +50,15 @@ pub async fn proclaim(
     term(app, caller, Operation::Proclaim(held, value, content_type)).await
 }
 
-/// Make another session the leader. Answers its term.
+/// Makes another session the leader. Returns its fencing token and remaining TTL.
 ///
 /// # Errors
-/// The session (with that token) does not lead, or the other one may not.
+/// The session is not the leader, the fencing token does not match, or the other session cannot lead.
 pub async fn transfer(app: &App, caller: Caller, held: Held, to: SessionId) -> Result<Done<Renewed>, Fault> {
     term(app, caller, Operation::Transfer(held, to)).await
 }
 
-/// What answers a term, and how long it is good for.
+/// Runs an operation whose outcome is a leader, and returns that leader's fencing token and remaining TTL.
 async fn term(app: &App, caller: Caller, operation: Operation) -> Result<Done<Renewed>, Fault> {
     let done = app.run(caller, operation).await?;
     let Outcome::Elected(leader) = &done.outcome else { return Err(Fault::odd(&done.outcome)) };
@@ -66,10 +66,11 @@ async fn term(app: &App, caller: Caller, operation: Operation) -> Result<Done<Re
     Ok(done.map(|_| renewed))
 }
 
-/// Stop leading, or leave the line; `again` stands once more, at its end. Answers who leads because of that.
+/// Resigns the leadership or leaves the wait queue. With `again`, the session rejoins at the end of the queue. Returns
+/// the resulting leader.
 ///
 /// # Errors
-/// The session (with that token) neither leads nor stands.
+/// The session is neither the leader nor a candidate, or the fencing token does not match.
 pub async fn resign(
     app: &App,
     caller: Caller,
@@ -84,16 +85,16 @@ pub async fn resign(
     })
 }
 
-/// Renew the session, if it leads.
+/// Renews the session if it is the leader.
 ///
 /// # Errors
-/// The session (with that token) does not lead.
+/// The session is not the leader, or the fencing token does not match.
 pub async fn renew(app: &App, caller: &Caller, held: &Held) -> Result<Done<Renewed>, Fault> {
     let token = |store: &Store| {
         let leader = election::leader(store.view(), &held.election);
         leader.filter(|leader| leader.session == held.session).map(|leader| leader.token)
     };
-    let otherwise = (Code::NotLeader, "the session (with that token) does not lead");
+    let otherwise = (Code::NotLeader, "the session is not the leader, or the fencing token does not match");
     let stake = election::stake(&held.election, held.session);
     app.renew_hold(caller, (held.session, stake), held.token, token, otherwise).await
 }
@@ -164,10 +165,11 @@ impl Claim for Campaign {
     }
 }
 
-/// Of no election: there is always one, vacant or not.
+/// The `election_vacant` error. There is no "not found" for elections, because every name reads as an election.
 #[must_use]
 pub fn not_found(name: &str) -> Fault {
-    Fault::new(Code::ElectionVacant, format!("nobody leads election={name}")).with("election", name)
+    Fault::new(Code::ElectionVacant, format!("the election has no leader election={name}"))
+        .with("election", name)
 }
 
 fn blocker(leader: &Leader) -> Blocker {
@@ -175,7 +177,7 @@ fn blocker(leader: &Leader) -> Blocker {
     Blocker { owner: owner.clone(), ..Blocker::new(*session, *token, *since) }
 }
 
-/// Why an election was not changed.
+/// Converts an election rejection into an API error.
 #[must_use]
 pub fn fault(refusal: &Refusal) -> Fault {
     match refusal {
@@ -184,10 +186,14 @@ pub fn fault(refusal: &Refusal) -> Fault {
             let detail = format!("held by={} waiting={waiting}", held_by(&blockers));
             Fault::new(Code::NotElected, detail).with("blockers", blockers).with("waiting", waiting)
         }
-        Refusal::NotLeader => Fault::new(Code::NotLeader, "the session (with that token) does not lead"),
+        Refusal::NotLeader => {
+            Fault::new(Code::NotLeader, "the session is not the leader, or the fencing token does not match")
+        }
         Refusal::FenceStale(current) => stale(*current),
         Refusal::OtherClaim(priority) => {
-            let detail = format!("the session stands or leads with another priority priority={priority}");
+            let detail = format!(
+                "the session is already a candidate or the leader with a different priority; resign first priority={priority}"
+            );
             Fault::new(Code::WouldDeadlock, detail).with("priority", priority)
         }
         Refusal::TooManyWaiters(limit) => too_many(*limit),

@@ -1,8 +1,9 @@
-//! ② What etcd's programs call, by etcd's rules. Keys, revisions and sessions are those of everybody else (ADR 0029).
+//! The operations of the etcd v3 API, with etcd's semantics. They share keys, revisions and sessions with the native
+//! API (ADR 0029).
 //!
-//! A member of etcd answers a write when it has applied it, and its clients count on that when they then watch, or read
-//! without a round. A node here may answer sooner. So it remembers the newest revision that it has told, and such a call
-//! waits for that one.
+//! An etcd member responds to a write after applying it, and clients rely on that when they then start a watch or a
+//! serializable read. A Coracle node may respond sooner. It therefore remembers the newest revision that it has
+//! returned, and such requests wait until it has applied that revision.
 
 pub mod dump;
 pub mod kv;
@@ -23,20 +24,20 @@ use crate::rest::Leave;
 use crate::write::Done;
 use crate::{App, Bound, Caller, Fault};
 
-/// The version of etcd whose answers these are. Clients choose their ways by it.
+/// The etcd version whose behavior this API reproduces. Clients select features by it.
 pub const VERSION: &str = "3.7.0";
 
-/// Watches of one node, on however few streams.
+/// The maximum number of etcd watches on one node, across all streams.
 const WATCHES: usize = 1_000_000;
 
 /// etcd ends streams that require a leader 3 to 5 seconds after it has lost contact with one.
 const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
 
-/// What a node keeps for the clients of etcd.
+/// This node's state for etcd clients.
 pub struct Clients {
-    /// The newest revision that a write through this node has come to.
+    /// The newest revision that this node has returned for a write.
     told: AtomicU64,
-    /// A call has reached a leader since this node started.
+    /// A request has reached a leader since this node started.
     has_had_leader: AtomicBool,
     pub watches: Bound,
     /// Watches that were canceled because their next revision was no longer in the history.
@@ -62,7 +63,7 @@ impl Default for Clients {
     }
 }
 
-/// Who answers.
+/// The cluster ID, member ID and Raft term for etcd's response header.
 #[derive(Debug, Clone, Copy)]
 pub struct Speaker {
     pub cluster: u64,
@@ -76,7 +77,7 @@ pub fn speaker(app: &App) -> Speaker {
     Speaker { cluster: u64::try_from(cluster >> 64).unwrap_or_default().max(1), member: app.id(), term }
 }
 
-/// The newest revision that this node has or has told.
+/// The newest revision that this node has applied or returned to a client.
 #[must_use]
 pub fn revision(app: &App) -> Revision {
     app.node.announced().max(Revision(app.etcd.told.load(Ordering::Acquire))).max(FIRST)
@@ -128,10 +129,10 @@ pub async fn await_leader(app: &App, is_stream: bool) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Make sure that all members know etcd's rules, and that the revision is not 0, which to its clients is none.
+/// Ensures that all members support the etcd API, and that the revision is not 0, which etcd clients treat as unset.
 ///
 /// # Errors
-/// A member is of an older version, or nobody could be asked in time.
+/// A member runs an older version, or the leader cannot be reached in time.
 pub async fn ready(app: &App, caller: &Caller) -> Result<(), Fault> {
     if app.etcd.told.load(Ordering::Acquire) == 0 { Box::pin(begin(app, caller)).await } else { Ok(()) }
 }
@@ -158,10 +159,10 @@ pub(crate) async fn propose(app: &App, caller: Caller, action: Action) -> Result
     Ok(reply)
 }
 
-/// Bring this node to where a caller may look: behind all that was acknowledged anywhere, or only here if `is_local`.
+/// Prepares a read: waits for all writes acknowledged by any node, or only by this node if `is_local`.
 ///
 /// # Errors
-/// It does not get there in time.
+/// This node cannot reach the required freshness in time.
 pub async fn settle(app: &App, caller: &Caller, what: &Selection, is_local: bool) -> Result<(), Fault> {
     ready(app, caller).await?;
     let min_revision = is_local.then(|| Revision(app.etcd.told.load(Ordering::Acquire)));
@@ -172,10 +173,11 @@ pub async fn settle(app: &App, caller: &Caller, what: &Selection, is_local: bool
     Ok(())
 }
 
-/// The same for what an operator needs most when the cluster is broken: without a majority, what this node has will do.
+/// Prepares a read that operators need when the cluster is broken. It is linearizable if possible, and falls back to
+/// this node's state without a majority.
 ///
 /// # Errors
-/// Not even that can be looked at.
+/// Even the local read cannot be prepared.
 pub async fn settle_if_led(app: &App, caller: &Caller, what: &Selection) -> Result<(), Fault> {
     if !app.is_cut_off() && app.node.unless_cut_off(settle(app, caller, what, false)).await.is_ok() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Why a call was not answered as asked: the one error of all calls. Each protocol says it in its own way.
+//! Defines [`ApiError`], the error type of every operation in this crate. Each protocol maps it to its own format.
 
 use std::ops::Deref;
 
@@ -7,26 +7,26 @@ use coracle_store::{Revision, SessionId};
 
 use crate::claim::Blocker;
 
-/// See the module. Small, because answers are mostly good.
+/// The error of an API operation. It is boxed to keep results small, because most requests succeed.
 #[derive(Debug, Clone)]
 pub struct Fault(Box<Reason>);
 
-/// What there is to say of a [`Fault`].
+/// The contents of an [`ApiError`].
 #[derive(Debug, Clone)]
 pub struct Reason {
     pub code: Code,
     pub effect: Effect,
-    /// One sentence, with the facts last as `name=value`.
+    /// A message for people, ending with its values as `name=value`.
     pub detail: String,
-    /// The revision that it was decided at.
+    /// The revision at which the request was rejected.
     pub revision: Option<Revision>,
-    /// The argument that is wrong, if one is.
+    /// The name of the invalid argument, if any.
     pub argument: Option<&'static str>,
-    /// Every value that programs may want.
+    /// Named values for programs to read.
     pub facts: Vec<(&'static str, Fact)>,
 }
 
-/// A value that belongs to a fault.
+/// The value of an error's machine-readable field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fact {
     Nothing,
@@ -34,13 +34,13 @@ pub enum Fact {
     Signed(i64),
     Text(String),
     Texts(Vec<String>),
-    /// Those in the way of a claim.
+    /// The holders and waiters that block a claim.
     Blockers(Vec<Blocker>),
-    /// Who waits for whom, in a circle.
+    /// The cycle of waiters in a deadlock.
     Cycle(Vec<WaitsFor>),
 }
 
-/// One step of a circle: whose claim waits for which lock.
+/// One edge of a deadlock cycle: a session and the lock that it waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitsFor {
     pub session: SessionId,
@@ -55,7 +55,7 @@ impl Fault {
         Self(Box::new(Reason { code, effect, detail, revision: None, argument: None, facts: Vec::new() }))
     }
 
-    /// An argument that cannot be as it is.
+    /// An `invalid_argument` error for the argument `name`.
     #[must_use]
     pub fn argument(name: &'static str, detail: impl Into<String>) -> Self {
         let mut fault = Self::new(Code::InvalidArgument, detail);
@@ -63,13 +63,14 @@ impl Fault {
         fault
     }
 
-    /// The log answered something that the operation cannot answer.
+    /// Logs and returns an internal error, for an outcome that the proposed operation cannot have.
     #[must_use]
     pub fn odd(answer: &dyn std::fmt::Debug) -> Self {
-        tracing::error!(?answer, "unexpected answer of the log");
-        Self::new(Code::Internal, "the log answered something unexpected")
+        tracing::error!(?answer, "the state machine returned an unexpected outcome");
+        Self::new(Code::Internal, "the state machine returned an unexpected outcome; see the node's log")
     }
 
+    /// Adds a machine-readable field.
     #[must_use]
     pub fn with(mut self, name: &'static str, fact: impl Into<Fact>) -> Self {
         self.0.facts.push((name, fact.into()));
@@ -82,7 +83,7 @@ impl Fault {
         self
     }
 
-    /// The same behind an entry: what was asked for may be so, or may come to be.
+    /// Marks an error that occurred after an entry was proposed: the request may have been applied, or may still be.
     #[must_use]
     pub fn after_entry(mut self) -> Self {
         self.0.effect = Effect::Unknown;

@@ -1,4 +1,4 @@
-//! ② Fences: the newest token that a store which cannot check for itself has seen.
+//! Fences: each records the highest fencing token seen for an external store that cannot check tokens itself.
 
 use coracle_api::Code;
 use coracle_recipes::fence::{self, Fence, Operation, Outcome};
@@ -8,7 +8,7 @@ use crate::look::Family;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// How fences are read; `None` of a resource that was never checked.
+/// Reads and lists fences. The value is `None` for a resource that was never checked.
 pub static FENCES: Family<Option<Fence>> = Family {
     recipe: fence::NAME,
     names: fence::names,
@@ -16,18 +16,18 @@ pub static FENCES: Family<Option<Fence>> = Family {
     is_whole: false,
 };
 
-/// The newest token that a resource has seen.
+/// The result of a successful [`check`]: the highest token that the resource has now seen.
 #[derive(Debug, Clone, Copy)]
 pub struct Passed {
     pub token: Revision,
-    /// The one before, if there was one.
+    /// The previous highest token, if there was one.
     pub previous: Option<Revision>,
 }
 
-/// Let a token pass.
+/// Checks a fencing token against the resource's fence, and records it.
 ///
 /// # Errors
-/// A newer one was seen.
+/// The fence has seen a higher token.
 pub async fn check(
     app: &App,
     caller: Caller,
@@ -40,10 +40,10 @@ pub async fn check(
     })
 }
 
-/// Forget what a resource has seen. Answers how many were forgotten: one or none.
+/// Deletes a resource's fence. Returns the number deleted: 1 or 0.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn delete(app: &App, caller: Caller, resource: &str) -> Result<Done<u64>, Fault> {
     app.run(caller, Operation::Delete(resource.into())).await?.and_then(|outcome| match outcome {
         Outcome::Deleted(seen) => Ok(seen.is_some().into()),
@@ -51,10 +51,10 @@ pub async fn delete(app: &App, caller: Caller, resource: &str) -> Result<Done<u6
     })
 }
 
-/// Forget all resources whose names start with `prefix`.
+/// Deletes all fences whose names start with `prefix`, and returns their number.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn delete_named(app: &App, caller: &Caller, prefix: &str) -> Result<Done<u64>, Fault> {
     app.delete_named(caller, prefix, Operation::DeleteNamed, |outcome| match outcome {
         Outcome::DeletedNamed(forgotten) => Some(forgotten),
@@ -63,10 +63,13 @@ pub async fn delete_named(app: &App, caller: &Caller, prefix: &str) -> Result<Do
     .await
 }
 
-/// Why a token may not pass.
+/// Converts a fence rejection into an API error.
 #[must_use]
 pub fn fault(refusal: &fence::Refusal) -> Fault {
     let fence::Refusal::Stale(Revision(current)) = refusal;
-    Fault::new(Code::FenceStale, format!("a newer token was seen current_token={current}"))
-        .with("current_token", current)
+    Fault::new(
+        Code::FenceStale,
+        format!("the fencing token is stale: the fence has seen a newer one current_token={current}"),
+    )
+    .with("current_token", current)
 }

@@ -1,8 +1,9 @@
-//! Streams of what happens: typed frames, at the pace of whoever reads them.
+//! Watch streams: typed frames of changes, produced at the pace of the client.
 //!
-//! A stream holds a position and nothing else. It reads the state and the history when it is asked for the next frame, so
-//! a slow reader costs no memory. One so slow that what it has not read yet is kept no more is told so, and the stream
-//! ends. What is followed is a [`Source`]: keys ([`Keys`]), or the messages of topics ([`crate::topic::Messages`]).
+//! A stream stores only a position. It reads the state and the history when the next frame is requested, so a slow
+//! client costs no memory. If unread changes are no longer retained, the client gets a `lagged` frame and the stream
+//! ends. A stream reads from a [`WatchSource`]: keys ([`KeySource`]) or topic messages
+//! ([`crate::resources::topic::TopicSource`]).
 
 mod families;
 mod keys;
@@ -21,86 +22,88 @@ use crate::{Admitted, App};
 pub use families::{Families, families};
 pub use keys::{Begin, Items, Keys, OnGap, Position, Scope, Show, Snapshot, Write};
 
-/// How long to wait until it is tried again to find out that nothing happened.
+/// The delay before retrying a progress check that failed.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// One thing told by a stream. `after` is where a reader goes on that has read so far, here or on another node: a revision,
-/// or the seq of a topic.
+/// One frame of a watch stream. `after` is the position from which a client can resume on any node: a revision, or the
+/// seq of a topic.
 #[derive(Debug)]
 pub enum Frame<I, C> {
-    /// What there is at a revision. If there is more of it, that comes next.
+    /// A part of the state at a revision. If `more` is set, the next frame continues it.
     Snapshot { revision: Revision, items: I, more: bool },
-    /// What happened, in order.
+    /// Changes, in order.
     Changes(C),
-    /// What was between these positions is kept no more. If `from` is the greater, the cluster never had it.
+    /// The changes between these positions are no longer retained. If `from` is greater than `to`, this cluster never
+    /// had them.
     Gap { from: u64, to: u64 },
-    /// All that was there already is told: what comes now is new.
+    /// The stream has caught up: all later frames are new changes.
     Synced { revision: Revision, after: u64 },
-    /// Nothing else has happened up to a revision.
+    /// There were no further changes up to this revision.
     Progress { revision: Revision, after: u64 },
-    /// The last frame of a reader that is too slow. If `after` is 0, it has to begin again.
+    /// The last frame for a client that is too slow. If `after` is 0, the client must start over.
     Lagged { after: u64 },
-    /// The last frame at this node: the reader goes on at another.
+    /// The last frame from this node. The client resumes on another node.
     Bye { why: Leave, after: u64 },
 }
 
-/// What is next in a source.
+/// The result of one read from a [`WatchSource`].
 #[derive(Debug)]
 pub enum Next<I, C> {
     Frame(Frame<I, C>),
-    /// Nothing to tell, and there is more to look at.
+    /// There is nothing to send yet, but more to scan.
     More,
-    /// Nothing more is there at this revision.
+    /// The source has nothing more at this revision.
     End(Revision),
-    /// What comes next is kept no more. A reader can go on behind this position, or begin again if it is 0.
+    /// The next changes are no longer retained. The client can resume after this position, or must start over if it is
+    /// 0.
     Lost(u64),
 }
 
-/// What a stream reads, and where in it the stream is.
+/// The data that a watch stream reads, and the stream's position in it.
 pub trait Source: Send + 'static {
-    /// What a snapshot has.
+    /// The contents of a snapshot frame.
     type Items: Send;
-    /// What happened.
+    /// The contents of a changes frame.
     type Changes: Send;
 
-    /// Look at what is next, and move behind it. Whoever `is_live` has been at the end before.
+    /// Reads the next step and advances past it. `is_live` means that the stream has caught up before.
     fn look(
         &mut self,
         app: &App,
         is_live: bool,
     ) -> impl Future<Output = Next<Self::Items, Self::Changes>> + Send;
 
-    /// Nothing that concerns it has happened up to a revision.
+    /// Advances to a revision up to which there were no relevant changes.
     fn pass(&mut self, revision: Revision);
 
-    /// Where a reader goes on that has read all so far.
+    /// The position from which a client that has read all frames so far resumes.
     fn after(&self) -> u64;
 }
 
-/// An open stream.
+/// An open watch stream.
 pub struct Stream<S> {
     app: App,
     source: S,
-    /// On all that the source reads.
+    /// Covers everything that the source reads.
     watch: Watch,
     stage: Stage,
-    /// See [`App::stays`].
+    /// See [`App::tolerates_partition`].
     stays: bool,
     _place: Admitted,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Nothing up to this revision is asked for.
+    /// The client wants only changes after this revision.
     New(Revision),
-    /// Telling what was there already.
+    /// Sending what existed before the stream was opened.
     Catching,
     Live,
     Ended,
 }
 
 impl<S: Source> Stream<S> {
-    /// At a place among the open streams. The watch is older than the position of the source.
+    /// Creates a stream in an admitted slot. `watch` must have been registered before the source's position was read.
     pub(crate) fn new(app: &App, source: S, watch: Watch, place: Admitted, freshness: Freshness) -> Self {
         Self {
             app: app.clone(),
@@ -112,16 +115,16 @@ impl<S: Source> Stream<S> {
         }
     }
 
-    /// Where a reader goes on that has read all so far.
+    /// The position from which a client that has read all frames so far resumes.
     #[must_use]
     pub fn after(&self) -> u64 {
         self.source.after()
     }
 
-    /// The next frame; `None` at the end. If nothing happens until `quiet`, that is told as [`Frame::Progress`]: at once, if
-    /// `quiet` is now. Whoever stops waiting for a frame misses nothing, and asks again.
+    /// Returns the next frame, or `None` at the end. If nothing changes until `quiet`, which may be now, it returns
+    /// [`WatchFrame::Progress`]. Cancel-safe: dropping the future loses no frame.
     pub async fn next(&mut self, mut quiet: Instant) -> Option<Frame<S::Items, S::Changes>> {
-        // A reader that reads fast would have this thread for as long as there is something.
+        // Otherwise a fast client would occupy this thread for as long as there is data.
         tokio::task::yield_now().await;
         if let Stage::New(revision) = self.stage {
             self.stage = Stage::Live;
@@ -164,7 +167,7 @@ impl<S: Source> Stream<S> {
         None
     }
 
-    /// Up to which revision nothing has happened that was not told; `None` if something has, or nobody knows.
+    /// The revision up to which all changes have been sent. `None` if there are unsent changes, or if that is unknown.
     async fn quiet(&mut self) -> Option<Revision> {
         let found = quiet_up_to(&self.app.node, &mut self.watch, self.app.deadline()).await;
         found.ok().filter(|(is_quiet, _)| *is_quiet).map(|(_, revision)| revision)

@@ -1,4 +1,4 @@
-//! ② Groups: who is there, and whose share of the work is what.
+//! Groups: their live members, and the assignment of work slots to those members.
 
 mod divisions;
 
@@ -14,7 +14,7 @@ use crate::{App, Caller, Fault, Withdrawal};
 
 pub use divisions::Divisions;
 
-/// How groups are listed.
+/// Lists groups without their members.
 pub static GROUPS: Family<Seen> = Family {
     recipe: group::NAME,
     names: group::names,
@@ -22,7 +22,7 @@ pub static GROUPS: Family<Seen> = Family {
     is_whole: false,
 };
 
-/// How groups are read with their members; also one where nobody is.
+/// Reads groups with their members. A group without members reads as empty.
 pub static WHOLE: Family<Group> = Family {
     recipe: group::NAME,
     names: group::names,
@@ -36,25 +36,25 @@ pub struct Group {
     pub members: Vec<Member>,
 }
 
-/// One that is in a group.
+/// A member of a group.
 pub struct Member {
     pub id: String,
     pub session: SessionId,
     pub said: group::Member,
-    /// The slots that are its own, if that was asked.
+    /// The slots assigned to the member, if the request asked for them.
     pub slots: Option<Vec<u64>>,
 }
 
-/// What became of one that joined.
+/// The result of [`join`].
 #[derive(Debug, Clone, Copy)]
 pub struct Joined {
     pub group: Seen,
     pub session: SessionId,
-    /// It was not there before.
+    /// The member was not in the group before.
     pub is_new: bool,
 }
 
-/// The group after one has left.
+/// The result of [`leave`].
 #[derive(Debug, Clone, Copy)]
 pub struct Left {
     pub group: Seen,
@@ -67,7 +67,7 @@ impl Group {
         Self { seen: group::read(view, name), members: group::members(view, name).map(member).collect() }
     }
 
-    /// Say whose each of so many slots is.
+    /// Assigns `slots` slots to the members.
     async fn divide(&mut self, app: &App, slots: u64) -> Result<(), Fault> {
         let ids = self.members.iter().map(|member| member.id.clone()).collect();
         let owners = app.divisions.of(ids, slots).await?;
@@ -79,10 +79,10 @@ impl Group {
     }
 }
 
-/// A group with its members, and with the slots of each if so many shall be divided among them.
+/// Reads a group with its members. With `slots`, it also divides that many slots among them.
 ///
 /// # Errors
-/// It took so long that its revision is compacted.
+/// The revision was compacted before the read finished.
 pub async fn read(app: &App, name: &str, slots: Option<u64>) -> Result<One<Group>, Fault> {
     let mut group = look::one(&app.node, group::NAME, name, Group::read).await?;
     if let Some(slots) = slots {
@@ -91,10 +91,10 @@ pub async fn read(app: &App, name: &str, slots: Option<u64>) -> Result<One<Group
     Ok(group)
 }
 
-/// The same once at least `min` are there; `None` if they are not in time.
+/// Like [`read`], but first waits until the group has at least `min` members. `None` on timeout.
 ///
 /// # Errors
-/// As [`read`]; or this node has no place for one more that waits.
+/// Those of [`read`], or this node has too many waiters.
 pub async fn wait(
     app: &App,
     caller: &Caller,
@@ -128,22 +128,22 @@ async fn at_least(
         return (None, revision);
     }
     match read(app, name, slots).await {
-        // Somebody has left since: that is a change to look at.
+        // A member has left in the meantime. That change triggers another check.
         Ok(group) if group.shown.seen.size < min => (None, group.revision),
         group => (Some(group), revision),
     }
 }
 
-/// What changes when one member does; and its share, which changes with everybody who comes or goes.
+/// What to watch for one member. With `share`, this covers every join and leave, because those change its slots.
 #[must_use]
 pub fn changes_of(name: &str, id: &str, share: bool) -> Selection {
     if share { group::turning_points(name) } else { group::selection_of(name, id) }
 }
 
-/// One member, and its own of so many slots.
+/// Reads one member and, with `slots`, its share of that many slots.
 ///
 /// # Errors
-/// It is not there.
+/// There is no such member.
 pub async fn member(
     app: &App,
     name: &str,
@@ -170,10 +170,11 @@ pub async fn member(
     Ok((member, revision))
 }
 
-/// Come, or say something new; the latter needs no session. Who answers the caller settles the withdrawal.
+/// Joins a group, or updates a member's data, which needs no session. The code that responds to the client must disarm
+/// the returned guard.
 ///
 /// # Errors
-/// The group is full; or it has no session and is not there.
+/// The group is full, or there is no session and the member does not exist.
 pub async fn join(app: &App, caller: Caller, join: Join) -> Result<(Done<Joined>, Withdrawal), Fault> {
     let (name, id) = (join.group.clone(), join.id.clone());
     let stake = if let Attach::Session(session) = join.attach {
@@ -190,10 +191,10 @@ pub async fn join(app: &App, caller: Caller, join: Join) -> Result<(Done<Joined>
     Ok((done.map(|_| Joined { group, session, is_new }), untold))
 }
 
-/// Go. Who is not there has left.
+/// Leaves a group. Leaving as a non-member succeeds.
 ///
 /// # Errors
-/// It is there with another session.
+/// The member belongs to another session.
 pub async fn leave(app: &App, caller: Caller, leave: Leave) -> Result<Done<Left>, Fault> {
     let name = leave.group.clone();
     let stake = group::stake(&name, &leave.id, leave.session.unwrap_or(NO_SESSION));
@@ -204,16 +205,16 @@ pub async fn leave(app: &App, caller: Caller, leave: Leave) -> Result<Done<Left>
     })
 }
 
-/// Why a group was not changed.
+/// Converts a group rejection into an API error.
 #[must_use]
 pub fn fault(refusal: &group::Refusal) -> Fault {
     match refusal {
         group::Refusal::NotMember => Fault::new(
             Code::MemberNotFound,
-            "no such member (in that session); to join takes one of session, ttl and hold=true",
+            "no such member, or it belongs to another session; to join, give session, ttl or hold=true",
         ),
         group::Refusal::Full(limit) => {
-            let detail = format!("as many as may be are in the group limit=members_per_group max={limit}");
+            let detail = format!("the group is full limit=members_per_group max={limit}");
             Fault::new(Code::TooLarge, detail).with("limit", "members_per_group").with("max", limit)
         }
     }

@@ -1,8 +1,10 @@
-//! ② Entries that hand something out, such as messages: they go to a caller that is there, or back.
+//! Proposes entries that deliver something, such as messages. A delivery either reaches a connected client or is
+//! undone.
 //!
-//! Under an idempotency key two requests may know of one such entry: the first, whose caller has gone, and its retry. The
-//! first gives back under a key derived from the entry's, and the retry uses that same key up before it answers. A key does
-//! one thing, so either the retry has the messages and nothing goes back, or it learns that they did.
+//! With an idempotency key, two requests can know of one such entry: the first, whose client has disconnected, and its
+//! retry. The first undoes the delivery under a key derived from the entry's key, and the retry consumes that same
+//! derived key before it responds. A key is applied only once, so either the retry has the messages and nothing is
+//! undone, or it learns that they were returned.
 
 use coracle_raft::node::Circumstance;
 use coracle_raft::{traced, world};
@@ -12,21 +14,21 @@ use coracle_store::{Action, Flaw, Outcome};
 use crate::withdrawal::{Undo, Withdrawal};
 use crate::{App, Caller, Done, Fault};
 
-/// What gives back what an entry has handed out, if there is anything.
+/// Builds the undo for what an entry has delivered, if it delivered anything.
 pub type GiveBack = Box<dyn FnOnce(&recipes::Outcome) -> Option<Undo> + Send>;
 
-/// The answer of such an entry.
+/// The result of [`App::deliver`].
 pub struct HandedOut {
     pub done: Done<recipes::Outcome>,
-    /// To be settled when the caller is told.
+    /// Disarm this when the client gets the response.
     pub withdrawal: Withdrawal,
-    /// It was handed to an earlier request with this key, which gave it back.
+    /// The delivery went to an earlier request with this idempotency key, which undid it.
     pub was_given_back: bool,
 }
 
 impl App {
-    /// Put such an operation into the log. If the answer is a repeated one, this node has caught up and can tell what is
-    /// left of it.
+    /// Proposes an operation that delivers something. If the reply is replayed, this node has caught up on return, so
+    /// the caller can check which parts of the delivery are still current.
     ///
     /// # Errors
     /// As [`App::write`].
@@ -37,11 +39,11 @@ impl App {
         give_back: GiveBack,
     ) -> Result<HandedOut, Fault> {
         let (app, operation) = (self.clone(), operation.encode());
-        // A task of its own outlives a caller that goes away; its answer is dropped then, and takes itself back.
+        // A separate task outlives a client that disconnects. Its result is then dropped, which undoes the delivery.
         let task = world::spawn(traced::scope(traced::current(), async move {
             let back = caller.taking_back();
             let done = app.write(caller, operation).await?.any_recipe()?;
-            // Whether the first request was answered only that one knows.
+            // Only the first request knows whether its client got the response, so a replay undoes nothing.
             let stays = done.replayed || Flaw::GoneCallerKeepsMessage.is_on();
             let undo = if stays { None } else { give_back(&done.outcome) };
             Ok::<_, Fault>(HandedOut {

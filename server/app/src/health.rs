@@ -1,4 +1,4 @@
-//! ② Whether this node works, whether it takes requests, and what it has.
+//! Liveness and readiness checks, and the node's figures for metrics.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use tokio::time::Instant;
 
 use crate::App;
 
-/// Checks by their names, each with what is wrong, if anything is.
+/// Health checks by name, each with its failure message if it failed.
 pub type Checks = Vec<(&'static str, Option<String>)>;
 
-/// Whether the node has stopped by itself.
+/// The liveness check, which fails if the node has stopped itself.
 #[must_use]
 pub fn is_alive(app: &App) -> Checks {
     vec![("stopped", app.node.status().stopped.map(|reason| reason.to_string()))]
@@ -31,24 +31,30 @@ pub async fn is_ready(app: &App, deadline: Instant) -> Checks {
     let member = app.node.why_not_rejoined().filter(|_| read.is_none());
     let is_closing = app.turns_strangers_away() && !app.is_closed();
     let read = read.or_else(|| {
-        is_closing.then(|| "the new cluster has no administrator yet: the log says why".to_owned())
+        is_closing
+            .then(|| "the new cluster has no administrator yet; see the node's log for the reason".to_owned())
     });
     let space = match (status.full, status.state_full) {
-        (true, _) => Some("no space for the log".to_owned()),
-        (false, true) => Some("no space for checkpoints".to_owned()),
+        (true, _) => Some("no disk space for the log".to_owned()),
+        (false, true) => Some("no disk space for checkpoints".to_owned()),
         (false, false) => None,
     };
     vec![
         ("draining", app.is_leaving().then(|| "shutting down".to_owned())),
         ("stopped", status.stopped.map(|reason| reason.to_string())),
         ("space", space),
-        ("hash", status.doubted.then(|| "replicas differ, and no majority has this state hash".to_owned())),
+        (
+            "hash",
+            status
+                .doubted
+                .then(|| "replicas have diverged, and no majority shares this node's state hash".to_owned()),
+        ),
         ("read", read),
         ("member", member),
     ]
 }
 
-/// Whether writes are refused for want of room, on a disk or in the quota.
+/// Whether writes are rejected because a disk or the storage quota is full.
 #[must_use]
 pub fn is_full(app: &App) -> bool {
     let status = app.node.status();
@@ -61,21 +67,21 @@ pub fn is_quota_full(app: &App) -> bool {
     app.node.read(Store::is_full)
 }
 
-/// Why a read has failed.
+/// Explains why a linearizable read failed.
 fn unread(app: &App, circumstance: &Circumstance) -> String {
     match circumstance {
-        Circumstance::Behind => format!("catching up with the others applied={}", app.node.status().applied),
+        Circumstance::Behind => format!("catching up with the cluster applied={}", app.node.status().applied),
         Circumstance::NoLeader => app.node.why_no_leader().unwrap_or_else(|| circumstance.to_string()),
         other => other.to_string(),
     }
 }
 
-/// What the state of this node consists of.
+/// The size of this node's state.
 pub struct Contents {
     pub keys: usize,
     pub sessions: usize,
     pub history: HistorySize,
-    /// Live bytes of each family.
+    /// Live bytes per resource type.
     pub families: Vec<(Family, u64)>,
 }
 
@@ -89,7 +95,7 @@ pub fn contents(app: &App) -> Contents {
     })
 }
 
-/// The disk of the data directory; `None` if it does not say, or not soon.
+/// The space on the data directory's disk. `None` if it is unavailable or takes more than two seconds to get.
 pub async fn disk(app: &App) -> Option<Space> {
     const PATIENCE: Duration = Duration::from_secs(2);
     let data = app.config.data.clone();
@@ -97,7 +103,7 @@ pub async fn disk(app: &App) -> Option<Space> {
     tokio::time::timeout(PATIENCE, asked).await.ok()?.ok()?
 }
 
-/// What this node has counted since its start.
+/// This node's counters since it started.
 #[must_use]
 pub fn figures(app: &App) -> Figures {
     app.node.figures()

@@ -1,10 +1,12 @@
-//! A stream that holds: a session, a claim or deliveries are the reader's for as long as it listens (`hold=true` over HTTP).
+//! Hold streams (`hold=true` over HTTP): a client keeps a session, a claim or deliveries for as long as it stays
+//! connected.
 //!
-//! The session is renewed while the stream is read and its [`Listener`] answers, so the ttl runs from the moment a machine
-//! is lost. When the stream is dropped the ttl runs as grace, or the session is closed at once:
-//! but never because the reader's pass has lapsed, for it still believes in what it holds.
+//! The session is renewed while the stream is read and its [`ClientProbe`] reports a responsive client, so the TTL runs
+//! from the moment the client's machine is lost. When the stream is dropped, the TTL runs as a grace period, or the
+//! session is closed immediately. It is never closed because the client lost its permissions, since that client still
+//! believes in its hold.
 //!
-//! What is held ([`Held`]) says when there is something to look at, and what is new.
+//! Each resource type implements [`HoldTarget`], which signals changes and turns them into frames.
 
 mod in_line;
 mod keeping;
@@ -28,35 +30,35 @@ use keeping::Keeping;
 use pace::Pace;
 pub use pace::{BEAT, Listener};
 
-/// How something is held.
+/// The options of a hold stream.
 #[derive(Debug, Clone, Copy)]
 pub struct Hold {
     pub ttl: Span,
-    /// Do not wait for the ttl when nobody listens any more.
+    /// Close the session as soon as the client disconnects, instead of waiting for the TTL.
     pub expire_at_once: bool,
 }
 
-/// One thing told of what is held; `T` is what only this kind tells.
+/// One frame of a hold stream. `T` is the frame type that is specific to the resource.
 #[derive(Debug)]
 pub enum Frame<T> {
-    /// A session that is held for itself.
+    /// The stream holds a session on its own.
     Opened {
         ttl: Span,
         valid_for: Span,
     },
-    /// In a line.
+    /// The claim is in a wait queue.
     Waiting(Standing),
-    /// It is granted, and there is no more to say of it.
+    /// The claim is granted, and the resource type has no specific frame for that.
     Acquired {
         token: Revision,
         mode: Option<Mode>,
         valid_for: Span,
     },
-    /// It is still held.
+    /// A heartbeat: the hold continues.
     Held {
         valid_for: Span,
     },
-    /// It is held for longer than it should be.
+    /// The hold, which began at this time, has lasted longer than it should.
     Overdue(Timestamp),
     Own(T),
     /// Nothing is held any more.
@@ -64,39 +66,39 @@ pub enum Frame<T> {
         reason: String,
         detail: Option<String>,
     },
-    /// The stream ends, not what is held: it can be resumed at another node.
+    /// The stream ends but the hold does not. The client can resume it on another node.
     Bye(Leave),
     Fault(Fault),
 }
 
-/// What a stream holds.
+/// What a hold stream holds, implemented once per resource type.
 pub trait Held: Send + 'static {
-    /// What only this kind tells.
+    /// The frame type that is specific to this resource.
     type News: Send + 'static;
 
-    /// Do what there is to do, and say what is new. Asked at the beginning, after each change, and, as long as nothing is
-    /// granted, whenever the session was renewed.
+    /// Does any pending work and sends frames for what has changed. It is called at the start, after each change and,
+    /// until the grant, after each renewal of the session.
     fn look(&mut self, holding: &mut Holding<Self::News>) -> impl Future<Output = Result<(), Fault>> + Send;
 
-    /// Until there is something to look at.
+    /// Waits until [`HoldTarget::update`] needs to be called.
     fn changed(&mut self) -> impl Future<Output = ()> + Send;
 }
 
-/// What was claimed by a request.
+/// The session that a request opened or named for its hold stream.
 #[derive(Debug, Clone, Copy)]
 pub struct Opened {
     pub session: SessionId,
-    /// An earlier request opened it, and nobody here knows when it was renewed last.
+    /// An earlier request opened the session, so the time of its last renewal is unknown.
     pub replayed: bool,
-    /// How long to wait for the grant, if not for as long as it takes.
+    /// How long to wait for the grant. `None` waits indefinitely.
     pub wait: Option<Span>,
 }
 
-/// A listener and its session, whatever is held.
+/// The part of a hold stream's state that is the same for all resource types.
 pub struct Holding<T> {
     pub app: App,
     pub session: SessionId,
-    /// To change something in its name.
+    /// The caller for writes on behalf of the client.
     pub caller: Caller,
     frames: Vec<Frame<T>>,
     renewal: Renewal,
@@ -127,12 +129,12 @@ impl<T> Holding<T> {
         self.frames.push(frame);
     }
 
-    /// It is granted (or not any more); the frame is another's to send.
+    /// Sets whether the claim is granted, without sending a frame.
     pub fn set_granted(&mut self, granted: bool) {
         self.granted = granted;
     }
 
-    /// It is granted, and there is no more to say of it.
+    /// Marks the claim as granted and sends [`HoldFrame::Acquired`].
     pub fn acquired(&mut self, token: Revision, mode: Option<Mode>) {
         self.granted = true;
         let valid_for = self.valid_for();
@@ -144,7 +146,7 @@ impl<T> Holding<T> {
         self.finish();
     }
 
-    /// Nothing is held any more.
+    /// Ends the stream because nothing is held any more.
     pub fn finish(&mut self) {
         self.app.renewals.forget(self.session);
         self.end();
@@ -156,7 +158,7 @@ impl<T> Holding<T> {
     }
 }
 
-/// The stream.
+/// An open hold stream.
 pub struct Stream<H: Held> {
     holding: Holding<H::News>,
     held: H,
@@ -176,10 +178,10 @@ impl<H: Held> Drop for Stream<H> {
 }
 
 impl<H: Held> Stream<H> {
-    /// Hold what hangs on a session, at a place among the open streams.
+    /// Opens a stream, in an admitted slot, that holds something attached to a session.
     ///
     /// # Errors
-    /// The log could not be told of the stream.
+    /// The stream could not be recorded in the log.
     pub async fn open(
         app: &App,
         caller: &Caller,
@@ -196,7 +198,7 @@ impl<H: Held> Stream<H> {
             .map_err(Fault::after_entry)?;
         let mut renewal = Renewal::new(session, ttl, received).found_again(replayed);
         if replayed {
-            // If it has ended, the first look says so.
+            // If the session has ended, the first update reports that.
             Box::pin(renewal.renew(app)).await;
         } else {
             app.renewals.note(session, received, ttl);
@@ -226,18 +228,18 @@ impl<H: Held> Stream<H> {
         self.holding.ttl()
     }
 
-    /// Renew only while this listener answers.
+    /// Renews the session only while this probe reports a responsive client.
     pub fn set_listener(&mut self, listener: impl Listener + 'static) {
         self.pace.listener = Some(Box::new(listener));
     }
 
-    /// The reader's, which from now on is good only as long as the session may be renewed.
+    /// Sets the client's auth context. From now on, it is valid only while the principal may renew the session.
     pub fn set_pass(&mut self, pass: Pass) {
         pass.keeps(self.holding.session);
         self.pass = Some(pass);
     }
 
-    /// What is new, one thing at least; `None` at the end.
+    /// Returns the next frames, at least one, or `None` at the end of the stream.
     pub async fn next(&mut self) -> Option<Vec<Frame<H::News>>> {
         loop {
             if !self.holding.frames.is_empty() {
@@ -260,7 +262,7 @@ impl<H: Held> Stream<H> {
                 Woken::Leave(why) => self.bye(why),
                 Woken::Changed(()) => {
                     self.look().await;
-                    // A stream that always has something to look at is never woken by the time.
+                    // A stream with constant changes is never woken by its timer.
                     if !self.holding.ended && Instant::now() >= alarm {
                         self.alarm().await;
                     }
@@ -270,12 +272,12 @@ impl<H: Held> Stream<H> {
         }
     }
 
-    /// The wait has run out, or else it is time to renew.
+    /// Handles the timer: the wait has timed out, or a renewal is due.
     async fn alarm(&mut self) {
         if !self.holding.granted && self.holding.until.is_some_and(|end| Instant::now() >= end) {
             return self.timeout();
         }
-        // Boxed, here and below: what happens once in a while shall not make every stream larger.
+        // Boxed, here and below, so that rare steps do not make every stream's future larger.
         Box::pin(self.renew()).await;
     }
 
@@ -295,7 +297,8 @@ impl<H: Held> Stream<H> {
 
     async fn renew(&mut self) {
         if !self.pace.is_heard() {
-            // No frames meanwhile: TCP repeats them ever more rarely, and would be late to notice that the listener is back.
+            // Send no frames meanwhile: TCP retransmits with growing backoff, and would be slow to notice that the
+            // client is back.
             if self.holding.valid_for().is_zero() {
                 self.holding.lost(NOT_RENEWED, None);
             }
@@ -312,7 +315,7 @@ impl<H: Held> Stream<H> {
             }
             Renewed::Good | Renewed::Later => self.look().await,
             Renewed::Lost(reason) => {
-                // The leader knew of the end before this node did: catch up, so that history tells how it came.
+                // The leader saw the session end before this node did. Catch up, so that the history shows the cause.
                 let app = &self.holding.app;
                 if reason == SESSION_EXPIRED && app.node.read_barrier(app.deadline()).await.is_ok() {
                     self.look().await;
@@ -324,14 +327,14 @@ impl<H: Held> Stream<H> {
         }
     }
 
-    /// The claim was not granted in time, and goes with its session.
+    /// Ends a claim that was not granted in time, together with its session.
     fn timeout(&mut self) {
         self.holding.lost("timeout", None);
         self.holding.keeping.end_by(Step::Withdraw, true);
     }
 
-    /// Whether to stay at a node that is cut off. Not every holder can go elsewhere, and the cut may be mended: so it is sent
-    /// away only when half of its ttl is left.
+    /// Whether the stream should stay on a node that is cut off. Not every holder can use another node and the
+    /// partition may heal, so a holder is sent away only when half of its TTL is left.
     fn can_hold_out(&self) -> bool {
         let Holding { granted, renewal, .. } = &self.holding;
         *granted && renewal.valid_for() > renewal.ttl / 2

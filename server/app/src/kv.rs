@@ -1,4 +1,4 @@
-//! ② Keys and their values: read, write, delete, list, and what they once were.
+//! The key-value API: read, write, delete and list keys, and read their history.
 
 mod list;
 mod mark;
@@ -17,10 +17,10 @@ use crate::{App, Caller, Fault};
 pub use list::{Keys, List, Listed, Row, count, list, successor};
 pub use mark::{mark, marked};
 
-/// Read a key, as it is or was. Answers the revision that this shows.
+/// Reads a key at a revision, or at the current one. Also returns the revision that was read.
 ///
 /// # Errors
-/// That revision is compacted, or not there yet.
+/// The revision is compacted or in the future.
 pub fn read(app: &App, key: &Key, at: Option<Revision>) -> Result<(Option<Arc<Record>>, Revision), Fault> {
     Ok(app.node.read(|store| match at {
         None => Ok((store.get(key).cloned(), store.revision())),
@@ -28,7 +28,7 @@ pub fn read(app: &App, key: &Key, at: Option<Revision>) -> Result<(Option<Arc<Re
     })?)
 }
 
-/// There is no such key.
+/// The `key_not_found` error.
 #[must_use]
 pub fn not_found(key: &Key, revision: Revision) -> Fault {
     Fault::new(Code::KeyNotFound, format!("no such key key={}", key.name().escape_ascii()))
@@ -36,18 +36,18 @@ pub fn not_found(key: &Key, revision: Revision) -> Fault {
         .at_revision(revision)
 }
 
-/// Write a key.
+/// Writes a key.
 ///
 /// # Errors
-/// Its precondition does not hold, and what can go wrong with any change.
+/// The precondition does not hold, or the write fails.
 pub async fn put(app: &App, caller: Caller, put: Put) -> Result<Done<PutOutcome>, Fault> {
     app.write(caller, Operation::Put(put)).await?.and_then(written)
 }
 
-/// Write a value under a new key, whose name the log chooses in order.
+/// Writes a value under a new key with a sequential name, which the state machine chooses.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn append(app: &App, caller: Caller, append: Append) -> Result<Done<PutOutcome>, Fault> {
     app.write(caller, Operation::Append(append)).await?.and_then(written)
 }
@@ -59,10 +59,10 @@ fn written(outcome: Outcome) -> Result<PutOutcome, Fault> {
     }
 }
 
-/// Delete a key.
+/// Deletes a key.
 ///
 /// # Errors
-/// Its precondition does not hold, and what can go wrong with any change.
+/// The precondition does not hold, or the write fails.
 pub async fn delete(app: &App, caller: Caller, delete: Delete) -> Result<Done<DeleteOutcome>, Fault> {
     app.write(caller, Operation::Delete(delete)).await?.and_then(deleted)
 }
@@ -74,10 +74,10 @@ fn deleted(outcome: Outcome) -> Result<DeleteOutcome, Fault> {
     }
 }
 
-/// Delete all keys of a range, in as many entries as it takes. Answers how many there were.
+/// Deletes all keys in a range, in as many log entries as needed. Returns their number.
 ///
 /// # Errors
-/// What can go wrong with any change; a part may be deleted by then.
+/// A write fails. Some keys may already be deleted.
 pub async fn delete_range(app: &App, caller: Caller, keys: Keys) -> Result<Done<u64>, Fault> {
     let (mut count, mut part, mut was_replayed) = (0, 0, false);
     let range = DeleteRange { start: keys.first(), end: keys.end() };
@@ -93,29 +93,29 @@ pub async fn delete_range(app: &App, caller: Caller, keys: Keys) -> Result<Done<
     }
 }
 
-/// What a key was.
+/// A page of a key's versions.
 pub struct History {
     /// The newest first.
     pub versions: Vec<Version>,
-    /// There are older ones.
+    /// There are older versions.
     pub more: bool,
-    /// What was before this revision is forgotten.
+    /// Versions before this revision are compacted.
     pub compacted: Revision,
     pub revision: Revision,
 }
 
-/// What a key became at a revision.
+/// One version of a key.
 pub struct Version {
     pub revision: Revision,
     pub time: Timestamp,
-    /// `None`: it was deleted.
+    /// `None` if the key was deleted.
     pub record: Option<Arc<Record>>,
 }
 
-/// The last versions of a key that history still has, at most so many, and only those `before` a revision.
+/// Returns up to `most` of a key's newest retained versions, optionally only those `before` a revision.
 ///
 /// # Errors
-/// There is nothing left of the key.
+/// The key neither exists nor appears in the history.
 pub fn history(app: &App, key: &Key, before: Option<Revision>, most: usize) -> Result<History, Fault> {
     let (history, is_there) = app.node.read(|store| {
         let (mut versions, mut more) = (Vec::<Version>::new(), false);

@@ -1,4 +1,4 @@
-//! ② Latches: open for good once so many have counted down.
+//! Countdown latches: a latch opens permanently when its count reaches zero.
 
 use coracle_api::{Code, Span};
 use coracle_recipes::latch::{self, CountDown, Create, Latch, Operation, Outcome};
@@ -9,7 +9,7 @@ use crate::soon::Soon;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// How latches are read.
+/// Reads and lists latches.
 pub static LATCHES: Family<Shown> = Family {
     recipe: latch::NAME,
     names: latch::names,
@@ -17,30 +17,30 @@ pub static LATCHES: Family<Shown> = Family {
     is_whole: false,
 };
 
-/// Members named as missing in one answer.
+/// The maximum number of missing members in one response.
 const MISSING: usize = 100;
 
-/// A latch as it is shown.
+/// A latch as clients see it.
 #[derive(Debug, Clone)]
 pub struct Shown {
     pub latch: Latch,
-    /// Declared members that have not counted down, the first of them.
+    /// The first of the declared members that have not counted down.
     pub missing: Vec<String>,
-    /// How long it stays after its last use, if not until it is deleted.
+    /// How long the latch is kept after its last use. `None` keeps it until it is deleted.
     pub ttl: Option<Millis>,
 }
 
-/// What became of a new latch.
+/// The result of [`create`].
 pub struct Created {
     pub latch: Shown,
-    /// There was none before.
+    /// The latch did not exist before.
     pub is_new: bool,
 }
 
-/// The latch after a count.
+/// The result of [`count_down`].
 pub struct Counted {
     pub latch: Latch,
-    /// False: the id had counted down before, or the latch was open.
+    /// False if this ID had already counted down, or the latch was already open.
     pub counted: bool,
 }
 
@@ -50,10 +50,10 @@ impl Shown {
     }
 }
 
-/// Make a latch; one that is the same stays as it is.
+/// Creates a latch. An existing latch with the same configuration is left unchanged.
 ///
 /// # Errors
-/// There is another one of that name.
+/// A latch with this name has a different configuration.
 pub async fn create(app: &App, caller: Caller, create: Create) -> Result<Done<Created>, Fault> {
     if create.ttl.is_some() {
         app.needs(Level::TWO, caller.deadline).await?;
@@ -68,10 +68,10 @@ pub async fn create(app: &App, caller: Caller, create: Create) -> Result<Done<Cr
     })
 }
 
-/// Count down by one, once for each id.
+/// Counts down by one, at most once per ID.
 ///
 /// # Errors
-/// There is no such latch, or members are declared and this is none of them.
+/// There is no such latch, or the ID is not one of its declared members.
 pub async fn count_down(app: &App, caller: Caller, down: CountDown) -> Result<Done<Counted>, Fault> {
     app.run(caller, Operation::CountDown(down)).await?.and_then(|outcome| match outcome {
         Outcome::Counted(latch, counted) => Ok(Counted { latch, counted }),
@@ -79,18 +79,18 @@ pub async fn count_down(app: &App, caller: Caller, down: CountDown) -> Result<Do
     })
 }
 
-/// Remove a latch.
+/// Deletes a latch.
 ///
 /// # Errors
-/// There is none of that name.
+/// There is no such latch.
 pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<Done<u64>, Fault> {
     Ok(app.run(caller, Operation::Delete(name.into())).await?.map(|_| 1))
 }
 
-/// Remove all latches whose names start with `prefix`.
+/// Deletes all latches whose names start with `prefix`, and returns their number.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn delete_named(app: &App, caller: &Caller, prefix: &str) -> Result<Done<u64>, Fault> {
     app.delete_named(caller, prefix, Operation::DeleteNamed, |outcome| match outcome {
         Outcome::DeletedNamed(forgotten) => Some(forgotten),
@@ -99,8 +99,10 @@ pub async fn delete_named(app: &App, caller: &Caller, prefix: &str) -> Result<Do
     .await
 }
 
-/// Wait until a latch is open; one that was deleted right after it had opened counts. Nobody has a place in a line: to wait on
-/// is to ask again, on any node. So `keep` only says that a latch which is still closed at the end is no fault.
+/// Waits until a latch is open. A latch that was deleted right after it opened counts as open.
+///
+/// There is no wait queue, so a client continues to wait by repeating the request on any node. `keep` only means that a
+/// latch that is still closed after `wait` is not an error.
 ///
 /// # Errors
 /// There is no such latch, or it is closed.
@@ -144,7 +146,7 @@ fn opened(store: &Store, name: &str, begin: Revision) -> Option<Latch> {
     (latch.left == 0).then_some(latch)
 }
 
-/// There is no such latch.
+/// The `latch_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> Fault {
     Fault::new(Code::LatchNotFound, format!("no such latch latch={name}")).with("latch", name)
@@ -159,17 +161,19 @@ fn closed(name: &str, shown: Shown) -> Fault {
     if missing.is_empty() { fault } else { fault.with("missing", missing) }
 }
 
-/// Why a latch was not changed.
+/// Converts a latch rejection into an API error.
 #[must_use]
 pub fn fault(refusal: &latch::Refusal) -> Fault {
     match refusal {
         latch::Refusal::NotFound => Fault::new(Code::LatchNotFound, "no such latch"),
         latch::Refusal::Exists(Latch { count, left }) => {
-            let detail = format!("it exists with another count or other members count={count} left={left}");
+            let detail = format!(
+                "the latch already exists with a different count or different members count={count} left={left}"
+            );
             Fault::new(Code::AlreadyExists, detail).with("count", count).with("left", left)
         }
         latch::Refusal::NotMember(id) => {
-            Fault::new(Code::MemberNotFound, format!("not one of the declared members id={id}"))
+            Fault::new(Code::MemberNotFound, format!("the id is not a declared member of the latch id={id}"))
                 .with("id", id)
         }
     }

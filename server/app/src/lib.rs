@@ -1,7 +1,7 @@
-//! ② What a call does, whatever protocol it comes by: typed questions in, typed answers out.
+//! The protocol-independent application layer: each API operation is a function with typed arguments and results.
 //!
-//! Nothing here knows HTTP, JSON or the name of a header. A protocol reads what was asked, makes one call here, and says
-//! the answer in its own words; each [`Fault`] it maps once.
+//! Nothing here knows about HTTP, JSON or header names. A protocol crate parses the request, makes one call into this
+//! crate, and serializes the result. Each protocol maps [`ApiError`] to its own error format in one place.
 
 mod app;
 mod caller;

@@ -1,6 +1,6 @@
-//! Lines of receivers within one node: of all who wait for the same subscription only the first is woken.
+//! Queues the receivers that wait on one node, so that only the first waiter for each subscription is woken.
 //!
-//! The line of a lock is another thing: that one is replicated ([`crate::claim`]).
+//! These queues are local. The wait queue of a lock is replicated: see [`crate::claim`].
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,11 +9,11 @@ use tokio::sync::OwnedMutexGuard;
 
 type Line = Arc<tokio::sync::Mutex<()>>;
 
-/// All lines that somebody stands in.
+/// All non-empty local wait queues, by name.
 #[derive(Debug, Clone, Default)]
 pub struct Lines(Arc<Mutex<BTreeMap<String, Line>>>);
 
-/// The first place in a line, until it is dropped.
+/// The front position of a local wait queue, held until this is dropped.
 #[derive(Debug)]
 pub struct First {
     lines: Lines,
@@ -22,11 +22,11 @@ pub struct First {
 }
 
 impl Lines {
-    /// Stand in a line until it is one's turn, in order of arrival.
+    /// Waits to reach the front of the named queue, in order of arrival.
     pub async fn first(&self, name: String) -> First {
         let line =
             self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(name.clone()).or_default().clone();
-        // Whoever leaves while waiting leaves the line as well.
+        // Create the guard first, so that a canceled wait also cleans up the queue.
         let mut first = First { lines: self.clone(), name, place: None };
         first.place = Some(line.lock_owned().await);
         first
@@ -37,7 +37,7 @@ impl Drop for First {
     fn drop(&mut self) {
         self.place = None;
         let mut lines = self.lines.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // A line that nobody else stands in is forgotten.
+        // Remove the queue if it has no other waiter.
         if lines.get(&self.name).is_some_and(|line| Arc::strong_count(line) == 1) {
             lines.remove(&self.name);
         }

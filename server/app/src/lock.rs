@@ -1,4 +1,4 @@
-//! ② Locks: exclusive or shared, one or several at once, in strict order.
+//! Locks: exclusive or shared, acquired singly or several at once, and granted in strict order.
 
 mod closed;
 
@@ -13,44 +13,44 @@ use crate::look::Family;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// How locks are read.
+/// Reads and lists locks.
 pub static LOCKS: Family<Shown> =
     Family { recipe: lock::NAME, names: lock::names, read: lock::read, is_whole: true };
 
 /// The claim on one lock.
 pub struct Acquire(pub lock::Acquire);
 
-/// The claim on several locks, in the order of their names.
+/// The claim on several locks, sorted by name.
 pub struct AcquireMany(lock::AcquireMany);
 
-/// What a release has changed.
+/// The result of [`release`].
 pub enum Released {
-    /// Who holds it now because of that.
+    /// The holds that were granted as a result.
     To(Vec<Hold>),
-    /// One release of several: the hold goes on.
+    /// The lock was acquired more often than released, so the hold continues.
     StillHeld(Hold),
 }
 
-/// The holds that an operator has ended.
+/// The holds that an operator has broken.
 pub struct Broken {
     pub ended: Vec<Hold>,
-    /// More than are named.
+    /// More holds were broken than are listed.
     pub more: bool,
 }
 
-/// What became of a configuration.
+/// The result of [`configure`].
 pub struct Configured {
     pub config: Config,
-    /// There was none before.
+    /// The lock had no configuration before.
     pub is_new: bool,
-    /// The lock by then, if there is anything to say of it.
+    /// The lock's status afterwards, if it has any state.
     pub lock: Option<Shown>,
 }
 
-/// Give a hold back.
+/// Releases a hold.
 ///
 /// # Errors
-/// The session (with that token) does not hold the lock.
+/// The session does not hold the lock, or the fencing token does not match.
 pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<Done<Released>, Fault> {
     let stake = lock::stake(&claim.lock, claim.session);
     app.release(caller, stake, Operation::Release(claim)).await?.and_then(|outcome| match outcome {
@@ -61,24 +61,26 @@ pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<Done<Rele
     })
 }
 
-/// Renew the session, if it holds the lock.
+/// Renews the session if it holds the lock.
 ///
 /// # Errors
-/// The session (with that token) does not hold the lock.
+/// The session does not hold the lock, or the fencing token does not match.
 pub async fn renew(app: &App, caller: &Caller, claim: &Held) -> Result<Done<Renewed>, Fault> {
     let token = |store: &Store| match lock::poll(store.view(), &claim.lock, claim.session) {
         Turn::Granted(hold) => Some(hold.token),
         Turn::Waiting(_) | Turn::Gone => None,
     };
-    let otherwise = (Code::NotHolder, "the session (with that token) does not hold the lock");
+    let otherwise =
+        (Code::NotHolder, "the session does not hold the lock, or the fencing token does not match");
     let stake = lock::stake(&claim.lock, claim.session);
     app.renew_hold(caller, (claim.session, stake), claim.token, token, otherwise).await
 }
 
-/// Hand a hold to another session, past the line. Answers what that has then.
+/// Transfers a hold to another session, bypassing the wait queue. Returns that session's fencing token and remaining
+/// TTL.
 ///
 /// # Errors
-/// The session (with that token) does not hold the lock, or the other one may not.
+/// The session does not hold the lock, the fencing token does not match, or the other session cannot hold it.
 pub async fn transfer(app: &App, caller: Caller, claim: Held, to: SessionId) -> Result<Done<Renewed>, Fault> {
     let done = app.run(caller, Operation::Transfer(claim, to)).await?.and_then(|outcome| match &outcome {
         Outcome::Held(hold) => Ok(hold.token),
@@ -92,10 +94,10 @@ pub async fn transfer(app: &App, caller: Caller, claim: Held, to: SessionId) -> 
     Ok(done.map(|token| Renewed { token, valid_for }))
 }
 
-/// End every hold, and open the lock if it is closed.
+/// Breaks every hold, and ends any period in which `min_hold` or `lock_delay` keeps the lock closed.
 ///
 /// # Errors
-/// It is neither held nor closed.
+/// The lock is neither held nor closed.
 pub async fn break_all(
     app: &App,
     caller: Caller,
@@ -109,10 +111,10 @@ pub async fn break_all(
     })
 }
 
-/// Say how long it is closed and held from now on; the default forgets the configuration.
+/// Sets how long the lock may be held and stays closed afterwards. The default configuration deletes the stored one.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn configure(
     app: &App,
     caller: Caller,
@@ -141,7 +143,7 @@ impl Claim for Acquire {
     }
 
     fn stakes(&self, session: SessionId) -> Stakes {
-        // Who converts has the hold by another claim.
+        // A conversion changes a hold that belongs to another claim.
         if self.0.convert { Vec::new() } else { vec![stake(&self.0.lock, session)] }
     }
 
@@ -206,21 +208,21 @@ fn stake(name: &str, session: SessionId) -> (Stake, recipes::Operation) {
     (lock::stake(name, session), Operation::Release(Held { lock: name.into(), session, token: None }).into())
 }
 
-/// Whose several holds are that were granted together.
+/// The session of several holds that were granted together.
 #[must_use]
 pub fn holder_of(holds: &[(Box<str>, Hold)]) -> SessionId {
     holds.first().map_or(SessionId(0), |(_, hold)| hold.session)
 }
 
 impl AcquireMany {
-    /// The claim on these locks, whatever their order.
+    /// Builds the claim. The locks may be given in any order.
     ///
     /// # Errors
     /// A lock is named twice.
     pub fn new(mut asked: lock::AcquireMany) -> Result<Self, Fault> {
         asked.locks.sort_by(|(one, _), (other, _)| one.cmp(other));
         if let Some(pair) = asked.locks.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            return Err(Fault::argument("items", format!("a lock is named twice name={}", pair[0].0)));
+            return Err(Fault::argument("items", format!("a lock is listed twice name={}", pair[0].0)));
         }
         Ok(Self(asked))
     }
@@ -239,7 +241,7 @@ impl Claim for AcquireMany {
     }
 
     fn withdrawal(&self, session: SessionId) -> recipes::Operation {
-        // Leaving one of the lines leaves all of them.
+        // Leaving one wait queue leaves all of them.
         let lock = self.0.locks.first().map(|(name, _)| name.clone()).unwrap_or_default();
         Operation::Withdraw(Held { lock, session, token: None }).into()
     }
@@ -301,14 +303,14 @@ impl Claim for AcquireMany {
     }
 }
 
-/// There is no such lock.
+/// The `lock_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> Fault {
-    Fault::new(Code::LockNotFound, format!("nobody holds or waits for the lock lock={name}"))
+    Fault::new(Code::LockNotFound, format!("the lock has no holder and no waiter lock={name}"))
         .with("lock", name)
 }
 
-/// What stands in the way of a claim on one lock or on several.
+/// The conflict in a rejection of a claim on one or several locks.
 fn in_the_way(refusal: recipes::Refusal) -> Option<Missed> {
     match refusal {
         recipes::Refusal::Lock(Refusal::Held(holders, waiting)) => {
@@ -325,7 +327,7 @@ fn blocker(hold: &Hold) -> Blocker {
     Blocker { mode: Some(hold.terms), ..Blocker::of(hold) }
 }
 
-/// `exclusive`
+/// The API name of a lock mode.
 #[must_use]
 pub fn word(mode: Mode) -> &'static str {
     match mode {
@@ -334,29 +336,32 @@ pub fn word(mode: Mode) -> &'static str {
     }
 }
 
-/// Why a lock was not changed.
+/// Converts a lock rejection into an API error.
 pub fn fault(refusal: &Refusal) -> Fault {
     match refusal {
-        Refusal::Gone => {
-            Fault::new(Code::NotReady, "what had this spelling of the name has just ended: ask again")
-        }
+        Refusal::Gone => Fault::new(
+            Code::NotReady,
+            "the object stored under this unnormalized name was just removed; retry the request",
+        ),
         Refusal::Held(holders, waiting) => {
             let blockers: Vec<_> = holders.iter().map(blocker).collect();
             let detail = format!("held by={} waiting={waiting}", held_by(&blockers));
             Fault::new(Code::LockHeld, detail).with("blockers", blockers).with("waiting", waiting)
         }
         Refusal::Closed(until, waiting) => closed::refused(*until, *waiting),
-        Refusal::NotHolder => {
-            Fault::new(Code::NotHolder, "the session (with that token) does not hold the lock")
-        }
+        Refusal::NotHolder => Fault::new(
+            Code::NotHolder,
+            "the session does not hold the lock, or the fencing token does not match",
+        ),
         Refusal::FenceStale(current) => stale(*current),
         Refusal::ModeMismatch(mode) => {
             let mode = word(*mode);
-            let detail = format!("the session has a claim on the lock in another mode mode={mode}");
+            let detail =
+                format!("the session already holds or waits for the lock in a different mode mode={mode}");
             Fault::new(Code::WouldDeadlock, detail).with("mode", mode)
         }
         Refusal::OtherClaim(lock) => {
-            let detail = format!("the session has another claim on the lock lock={lock}");
+            let detail = format!("the session already has a different claim on the lock lock={lock}");
             Fault::new(Code::WouldDeadlock, detail).with("lock", lock)
         }
         Refusal::WouldDeadlock(cycle) => {
@@ -367,10 +372,13 @@ pub fn fault(refusal: &Refusal) -> Fault {
             };
             let cycle: Vec<_> = cycle.iter().map(step).collect();
             let names = cycle.iter().map(|step| step.lock.as_str()).collect::<Vec<_>>().join(", ");
-            Fault::new(Code::WouldDeadlock, format!("each waits for the next one's lock locks={names}"))
-                .with("cycle", cycle)
+            Fault::new(
+                Code::WouldDeadlock,
+                format!("waiting would deadlock: the sessions wait for each other's locks locks={names}"),
+            )
+            .with("cycle", cycle)
         }
         Refusal::TooManyWaiters(limit) => too_many(*limit),
-        Refusal::NotFound => Fault::new(Code::LockNotFound, "nobody holds or waits for the lock"),
+        Refusal::NotFound => Fault::new(Code::LockNotFound, "the lock has no holder and no waiter"),
     }
 }

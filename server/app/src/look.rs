@@ -1,7 +1,7 @@
-//! Reading the objects of a recipe: one, or all in pages. How fresh the state is that they are read from: [`crate::read`].
+//! Reads the objects of a recipe, singly or in pages. [`crate::request::read`] first makes the state fresh enough.
 //!
-//! An object may have a great deal, such as a lock with ten thousand waiters. The state is locked for a bounded number of
-//! rows at a time, so that nobody who writes has to wait for a reader.
+//! An object can be large, such as a lock with ten thousand waiters. The state is locked for a bounded number of rows
+//! at a time, so that reads do not hold up writes.
 
 use std::time::Duration;
 
@@ -14,31 +14,30 @@ use tokio::time::Instant;
 
 use crate::{App, Fault};
 
-/// Objects shown under one hold of the state's lock, and before others of this thread have their turn: so many, or fewer if
-/// they take longer.
+/// The maximum number of objects, and the maximum time, per acquisition of the state lock and between yields.
 const SLICE: usize = 32;
 const SLICE_TIME: Duration = Duration::from_micros(250);
-/// An object with more keys is taken out of the state first, so many at a time.
+/// An object with more keys than this is first copied out of the state, `ROWS` keys at a time.
 const CROWD: usize = 500;
 const ROWS: usize = 1_000;
 
-/// Of what an object has many of, so many are read where objects are listed.
+/// The maximum number of an object's parts, such as waiters, that a listing includes.
 const IN_LIST: usize = 100;
 
-/// The objects of a recipe that have a name and one form each.
+/// The functions that list and read the named objects of one recipe.
 pub struct Family<T: 'static> {
-    /// As in [`recipes::selection`]: `locks`
+    /// The recipe's name as [`recipes::selection`] takes it, such as `locks`.
     pub recipe: &'static str,
-    /// Names that start with a prefix, behind a name, at most so many.
+    /// Lists a limited number of names with a prefix, after a given name.
     pub names: fn(View<'_>, &str, Option<&str>, usize) -> Vec<String>,
-    /// One of them, with so many of what it has many of; `None` if there is nothing by that name.
+    /// Reads one object with a limited number of its parts. `None` if it does not exist.
     pub read: fn(View<'_>, &str, usize) -> Option<T>,
-    /// That goes over all that it has.
+    /// Whether `read` scans all keys of the object.
     pub is_whole: bool,
 }
 
 impl<T> Family<T> {
-    /// One of them as it is listed.
+    /// Reads one object in the form that listings use.
     #[must_use]
     pub fn in_list(&self, view: View<'_>, name: &str) -> Option<T> {
         (self.read)(view, name, IN_LIST)
@@ -49,11 +48,11 @@ impl<T> Family<T> {
     /// # Errors
     /// There is no such recipe.
     pub fn selection(&self, name: &str) -> Result<Selection, Fault> {
-        let missing = || Fault::new(Code::Internal, "the recipe is not in the list");
+        let missing = || Fault::new(Code::Internal, "the recipe is not registered");
         recipes::selection(self.recipe, name).ok_or_else(missing)
     }
 
-    /// What to watch for those whose names start with `prefix`.
+    /// What to watch for all objects whose names start with `prefix`.
     ///
     /// # Errors
     /// There is no such recipe.
@@ -62,7 +61,8 @@ impl<T> Family<T> {
             .map_or_else(|| self.selection(""), |it| Ok(recipes::selection_under(it, prefix)))
     }
 
-    /// One of them, or all whose names start with `prefix`, as they are listed and in the words of `say`.
+    /// A lister for the object `name`, or else for all objects whose names start with `prefix`. `say` converts each
+    /// object.
     pub fn many<B>(
         &'static self,
         name: Option<String>,
@@ -76,15 +76,15 @@ impl<T> Family<T> {
 }
 
 impl App {
-    /// Whether something is so in the state of this node.
+    /// Evaluates a predicate on this node's state.
     pub fn finds(&self, it: impl FnOnce(View<'_>) -> bool) -> bool {
         self.node.read(|store| it(store.view()))
     }
 
-    /// One object with all that it has.
+    /// Reads one object with all its parts.
     ///
     /// # Errors
-    /// It took so long that its revision is compacted.
+    /// The revision was compacted before the read finished.
     pub async fn one<T: Send + 'static>(
         &self,
         family: &'static Family<T>,
@@ -94,25 +94,25 @@ impl App {
     }
 }
 
-/// How the objects of a family are read, all as of the view.
+/// The functions that list objects from a view of the state.
 pub struct Many<N, S> {
-    /// Names behind a name in order, at most so many.
+    /// Lists a limited number of names in order, after a given name.
     pub names: N,
-    /// One object; `None` if there is nothing to show of it.
+    /// Reads one object. `None` leaves it out.
     pub show: S,
-    /// The recipe, if what is shown of an object goes over all that it has.
+    /// The recipe's name, if reading an object scans all its keys.
     pub whole: Option<&'static str>,
 }
 
-/// Names behind a name.
+/// A function that lists a limited number of names after a given name.
 pub trait Names: Fn(View<'_>, Option<&str>, usize) -> Vec<String> + Send + Sync {}
 impl<F: Fn(View<'_>, Option<&str>, usize) -> Vec<String> + Send + Sync> Names for F {}
 
-/// One object.
+/// A function that reads one object by name.
 pub trait Show<T>: Fn(View<'_>, &str) -> Option<T> + Send + Sync {}
 impl<T, F: Fn(View<'_>, &str) -> Option<T> + Send + Sync> Show<T> for F {}
 
-/// The one that was asked for, or `all` if none was.
+/// Lists only `name` if it is given, and otherwise uses `all`.
 pub fn one_or(name: Option<String>, all: impl Names) -> impl Names {
     move |view: View<'_>, after: Option<&str>, limit: usize| match &name {
         Some(name) => after.is_none().then(|| name.clone()).into_iter().collect(),
@@ -120,19 +120,19 @@ pub fn one_or(name: Option<String>, all: impl Names) -> impl Names {
     }
 }
 
-/// Only this one.
+/// Lists only `name`.
 #[must_use]
 pub fn only(name: String) -> impl Names {
     one_or(Some(name), |_: View<'_>, _: Option<&str>, _: usize| Vec::new())
 }
 
-/// Some of them.
+/// One batch of a listing.
 pub struct Slice<T> {
     pub items: Vec<(String, Option<T>)>,
-    /// There are more behind the last.
+    /// There are more objects after the last one.
     pub more: bool,
     pub revision: Revision,
-    /// The last of them has a great deal.
+    /// The last object is large.
     pub is_crowd: bool,
 }
 
@@ -145,14 +145,14 @@ enum Look<T> {
 pub struct One<T> {
     pub shown: T,
     pub revision: Revision,
-    /// It has a great deal: what is made of it is made [`aside`].
+    /// The object is large, so further processing should run on another thread with [`aside`].
     pub is_crowd: bool,
 }
 
-/// Look at one object.
+/// Reads one object with `show`. A large object is copied out in batches and processed on another thread.
 ///
 /// # Errors
-/// It took so long that its revision is compacted.
+/// The revision was compacted before the read finished.
 pub async fn one<T: Send + 'static>(
     node: &Node,
     recipe: &str,
@@ -173,13 +173,13 @@ pub async fn one<T: Send + 'static>(
 }
 
 impl<T> One<T> {
-    /// The same object shown otherwise.
+    /// Replaces the value, and keeps the revision and size flag.
     pub fn with<U>(self, shown: U) -> One<U> {
         One { shown, revision: self.revision, is_crowd: self.is_crowd }
     }
 }
 
-/// All keys of an object, taken in slices.
+/// Copies all keys of an object into the excerpt, in batches.
 async fn filled(node: &Node, mut excerpt: Excerpt) -> Result<Excerpt, HistoryError> {
     while !node.read(|store| excerpt.take(store, ROWS))? {
         tokio::task::yield_now().await;
@@ -188,10 +188,10 @@ async fn filled(node: &Node, mut excerpt: Excerpt) -> Result<Excerpt, HistoryErr
 }
 
 impl<N, S> Many<N, S> {
-    /// The first objects behind a name, at most `limit`, as they are or were.
+    /// Reads the next batch of at most `limit` objects after a name, at a revision or at the current one.
     ///
     /// # Errors
-    /// That revision is compacted, or not there yet.
+    /// The revision is compacted or in the future.
     pub async fn slice<T>(
         &self,
         app: &App,

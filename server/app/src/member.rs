@@ -1,4 +1,5 @@
-//! ② Members of the cluster: admitted as learners, given a vote, made the leader, removed. And where this one is found.
+//! Cluster membership: adding learners, promoting, transferring leadership and removing. It also discovers this node's
+//! own address.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -13,11 +14,11 @@ use tokio::time::Instant;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// Changes of members wait for logs to be copied, not only for one entry.
+/// The timeout for a membership change, which may wait for a whole log to be replicated.
 const CHANGE: Duration = Duration::from_secs(30);
-/// What one member has decided another one learns a moment later: look so often.
+/// The poll interval while this node waits to learn what another member has decided.
 const AGAIN: Duration = Duration::from_millis(10);
-/// A member that has just come may count as unreachable for less than this.
+/// A member that has just started may be reported as unreachable for up to this long.
 const REDIAL: Duration = Duration::from_secs(1);
 
 /// All members as this node sees them.
@@ -26,9 +27,9 @@ pub fn all(app: &App) -> Vec<MemberStatus> {
     let (own, leader) = (app.node.id(), app.node.leader());
     let mut members = app.node.members();
     for known in &mut members {
-        // Not who calls itself so without a majority.
+        // Do not report a member that claims to be the leader without a majority.
         known.leader = leader == Some(known.id);
-        // Founders know the client URLs of others only if those have told; each knows its own.
+        // Initial members know each other's client URLs only once those are announced, but each knows its own.
         if known.id == own
             && let Some(client) = Told::new(&app.config, None).client
         {
@@ -38,8 +39,8 @@ pub fn all(app: &App) -> Vec<MemberStatus> {
     members
 }
 
-/// A founder serves up to a second or two before its client URL is part of the membership. Wait for that, unless the founder
-/// has not come, is gone again, or there is no leader to write it.
+/// Waits until the initial members' client URLs are in the membership, which takes up to a second or two after they
+/// start serving. It does not wait for a member that has not started or is unreachable, or if there is no leader.
 pub async fn await_urls(app: &App) {
     let began = Instant::now();
     let redial = app.node.timing().with_round_trips(REDIAL, 3);
@@ -50,25 +51,25 @@ pub async fn await_urls(app: &App) {
     until(app.deadline(), || app.leader().is_none() || !all(app).iter().any(is_awaited)).await;
 }
 
-/// One of them.
+/// Reads one member.
 ///
 /// # Errors
-/// It is none.
+/// There is no such member.
 pub fn read(app: &App, id: u64) -> Result<MemberStatus, Fault> {
     let member = all(app).into_iter().find(|member| member.id == id);
     member.ok_or_else(|| not_found(&id.to_string()))
 }
 
-/// There is no such member.
+/// The `member_not_found` error.
 #[must_use]
 pub fn not_found(id: &str) -> Fault {
     Fault::new(Code::MemberNotFound, format!("no such member id={id}")).with("id", id)
 }
 
-/// Admit a member as a learner. Answers its id. `reached` is the address of this machine by which the caller has come.
+/// Adds a member as a learner, and returns its ID. `reached` is this machine's address on the client's connection.
 ///
 /// # Errors
-/// Another member has its name or address, or nobody could decide.
+/// Another member has the same name or address, or the cluster cannot commit the change.
 pub async fn admit(
     app: &App,
     caller: Caller,
@@ -90,60 +91,61 @@ pub async fn admit(
         known.id == id && known.member.name == member.name && known.member.peer == member.peer
     };
     let id = match app.node.admit(member.clone(), Instant::now() + CHANGE).await {
-        // What the first answer has told came to life since.
+        // This is a retry, and the member that the first attempt added has started since.
         Err(MemberError::Exists(id) | MemberError::Replaced(id))
             if again && app.node.members().iter().any(|known| is_it(known, id)) =>
         {
             id
         }
-        admitted => decided(app, "a new member", admitted)?,
+        admitted => decided(app, "adding a member", admitted)?,
     };
     until(deadline, || app.node.members().iter().any(|known| known.id == id)).await;
     Ok(done(app, again, id))
 }
 
-/// Make a learner a voter.
+/// Promotes a learner to voter.
 ///
 /// # Errors
-/// It is no member, or has not caught up.
+/// There is no such member, or it has not caught up.
 pub async fn promote(app: &App, caller: Caller, id: u64) -> Result<Done<MemberStatus>, Fault> {
     let again = noted(app, caller).await?;
-    decided(app, "a vote", app.node.promote(id, Instant::now() + CHANGE).await)?;
+    decided(app, "promoting a member", app.node.promote(id, Instant::now() + CHANGE).await)?;
     Ok(done(app, again, read(app, id)?))
 }
 
-/// Make a voter the leader.
+/// Transfers leadership to a voter.
 ///
 /// # Errors
-/// It is no voter, or has not caught up.
+/// The member is not a voter, or has not caught up.
 pub async fn transfer(app: &App, caller: Caller, id: u64) -> Result<Done<MemberStatus>, Fault> {
     let deadline = caller.deadline;
     let again = noted(app, caller).await?;
-    decided(app, "another leader", app.node.transfer(id, Instant::now() + CHANGE).await)?;
+    decided(app, "transferring leadership", app.node.transfer(id, Instant::now() + CHANGE).await)?;
     until(deadline, || app.node.leader() == Some(id)).await;
     Ok(done(app, again, read(app, id)?))
 }
 
-/// Remove a member for good.
+/// Removes a member permanently.
 ///
 /// # Errors
-/// It is none, or the others would be no majority.
+/// There is no such member, or the remaining reachable voters would not be a majority.
 pub async fn remove(app: &App, caller: Caller, id: u64) -> Result<Done<()>, Fault> {
     let again = noted(app, caller).await?;
     match app.node.remove(id, Instant::now() + CHANGE).await {
         Err(MemberError::Unknown(_)) if again => {}
-        removed => decided(app, "a removal", removed)?,
+        removed => decided(app, "removing a member", removed)?,
     }
     Ok(done(app, again, ()))
 }
 
-/// Members are not part of the state: their changes have no revision of their own.
+/// Members are not part of the state, so their changes have no revision of their own.
 fn done<T>(app: &App, replayed: bool, outcome: T) -> Done<T> {
     Done { revision: app.node.status().revision, replayed, outcome }
 }
 
-/// The caller and its guards are judged, and the client's key is kept, by an entry of its own before the change: members are not part of the
-/// state. True: the key was there before. Then the change is made again, which is safe, for it may have been cut short.
+/// Proposes a no-op entry that authorizes the caller, checks its guards and records its idempotency key, because
+/// members are not part of the state. Returns true if the key was already used. The change is then repeated, which is
+/// safe and necessary because the first attempt may have been interrupted.
 async fn noted(app: &App, caller: Caller) -> Result<bool, Fault> {
     if caller.guards.is_empty() && caller.idempotency.is_none() && !app.is_closed() {
         return Ok(false);
@@ -151,12 +153,12 @@ async fn noted(app: &App, caller: Caller) -> Result<bool, Fault> {
     Ok(Done::of(app.propose(caller, Action::Noop).await?)?.replayed)
 }
 
-/// Operators also look into the log for why something was not done.
+/// Converts the error of a membership change and logs it, because operators look for the reason in the log too.
 fn decided<T>(app: &App, what: &str, done: Result<T, MemberError>) -> Result<T, Fault> {
     done.map_err(|error| {
         let fault = Fault::from(error);
-        let line = format!("{what} was refused: {}: {}", fault.code, fault.detail);
-        // What fails for other reasons is told anyway.
+        let line = format!("{what} was rejected: {}: {}", fault.code, fault.detail);
+        // Server errors are logged elsewhere.
         if fault.code.status() < 500 && app.refusals.is_due(&line) {
             tracing::warn!("{line}");
         }
@@ -170,25 +172,27 @@ async fn until(deadline: Instant, is_so: impl Fn() -> bool) {
     }
 }
 
-/// A cluster of one has to know where it is found before others come. A node that listens on all addresses learns that from
-/// the first who reaches it; one that was started with another address has said so a moment ago.
+/// Makes sure that a single-node cluster knows its own address before others join. A node that listens on all
+/// interfaces learns it from the first connection that adds a member. A node that was started with a different address
+/// has just announced that one.
 async fn find_place(app: &App, reached: Option<IpAddr>, deadline: Instant) {
     let Some(own) = reached.filter(|_| app.node.members().len() == 1) else { return };
     app.found_at(own);
     let Some(told) = Told::new(&app.config, Some(own)).peer else { return };
-    // From one machine it is found anywhere.
+    // Members on the same machine can reach this node at any address.
     let is_near = told.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback());
     if is_near {
         return;
     }
-    // A name goes with its machine, and stays.
+    // A host name follows its machine, so it is kept.
     let is_named = |peer: &str| peer.parse::<SocketAddr>().is_err();
     let is_it = |known: &MemberStatus| known.member.peer == told || is_named(&known.member.peer);
     until(deadline, || app.node.members().iter().any(is_it)).await;
 }
 
 impl App {
-    /// A node that listens on all addresses, and is told none to tell, may have moved since it last spoke to the others.
+    /// Rediscovers this node's address if it listens on all interfaces and has none configured to advertise. The
+    /// address may have changed since it last contacted the other members.
     pub async fn find_itself(self) {
         if !Told::new(&self.config, None).is_open() {
             return;
@@ -200,7 +204,7 @@ impl App {
         }
     }
 
-    /// Others reach this node here.
+    /// Announces `own` as this node's address, unless it is a loopback address or one is configured.
     fn found_at(&self, own: IpAddr) {
         if !own.is_loopback() && Told::new(&self.config, None).is_open() {
             let told = Told::new(&self.config, Some(own));

@@ -1,4 +1,4 @@
-//! Objects deleted by how their names begin.
+//! Deletes objects by name prefix, and checks that the cluster has the feature level that an operation needs.
 
 use coracle_api::Code;
 use coracle_recipes::{Forgotten, Named, Verb};
@@ -9,10 +9,10 @@ use crate::write::Done;
 use crate::{App, Caller, Fault};
 
 impl App {
-    /// Delete all objects whose names start with `prefix`, in as many entries as it takes. Answers how many there were.
+    /// Deletes all objects whose names start with `prefix`, in as many log entries as needed. Returns their number.
     ///
     /// # Errors
-    /// What can go wrong with any change; some of them may be gone then.
+    /// A write fails. Some objects may already be deleted.
     pub async fn delete_named<V: Verb>(
         &self,
         caller: &Caller,
@@ -35,19 +35,19 @@ impl App {
         }
     }
 
-    /// What only newer members can do waits until all are: see [`Level`].
+    /// Requires that the cluster has reached a feature level. See [`Level`].
     ///
     /// # Errors
-    /// Not all are.
+    /// `not_implemented` if it has not, or the leader cannot be reached in time.
     pub async fn needs(&self, level: Level, deadline: Instant) -> Result<(), Fault> {
         if self.has_level(level, deadline).await? {
             return Ok(());
         }
-        let detail = "not before every member of the cluster is of this version, and none has --hold-level";
+        let detail = "the cluster's feature level is too low for this request; upgrade every member to this version, and remove --hold-level";
         Err(Fault::new(Code::NotImplemented, detail))
     }
 
-    /// Whether the log has reached a level. A no is never of the past.
+    /// Whether the cluster has reached a feature level. The node catches up before it returns false.
     pub(crate) async fn has_level(&self, level: Level, deadline: Instant) -> Result<bool, Fault> {
         let is_there = || self.node.read(Store::level) >= level;
         if is_there() {

@@ -1,6 +1,6 @@
-//! ② The doors of this node that let in whoever reaches them.
+//! Detects the ports of this node that accept unauthenticated connections from other machines.
 //!
-//! Each is said at the start, in `/readyz?verbose`, in the metrics and at `/`. None makes a node unready.
+//! Each is reported at startup, in `/readyz?verbose`, in the metrics and at `/`. None of them makes the node unready.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,15 +10,15 @@ use coracle_host::config::ClientAuth;
 
 use crate::App;
 
-/// A port, and whether it is open now.
+/// A port, and whether it is currently exposed without authentication.
 pub struct Door {
     pub name: &'static str,
     pub is_open: bool,
-    /// A node knows it only when it has caught up, and it may change while the node runs.
+    /// The exposure depends on replicated state, so it is known only after catching up and can change at run time.
     pub rests_on_the_log: bool,
-    /// What anybody can do while it is open.
+    /// What an attacker can do while the port is exposed.
     pub danger: &'static str,
-    /// What closes it.
+    /// How to protect the port.
     pub remedy: &'static str,
 }
 
@@ -28,13 +28,13 @@ impl fmt::Display for Door {
     }
 }
 
-/// Every door, open or not.
+/// Every port, exposed or not.
 #[must_use]
 pub fn doors(app: &App) -> Vec<Door> {
     vec![peers(&app.config), clients(&app.config, app.turns_strangers_away())]
 }
 
-/// Those that are open.
+/// The ports that are exposed.
 pub fn open(app: &App) -> impl Iterator<Item = Door> {
     doors(app).into_iter().filter(|door| door.is_open)
 }
@@ -45,11 +45,11 @@ fn peers(config: &Config) -> Door {
         name: "peers",
         rests_on_the_log: false,
         is_open: is_reachable(config.peer_listen) && (!has_proof || config.peer_allow_plain),
-        danger: "Whoever reaches the port for peers can speak as a member, and read and change everything",
+        danger: "Anyone who can reach the peer port can impersonate a member, and read and change all data",
         remedy: if has_proof {
-            "Once all members have the secret or certificates, start each without --peer-allow-plain"
+            "Once all members have the peer secret or certificates, restart each without --peer-allow-plain"
         } else {
-            "Make a secret by `coracle cert secret FILE`, and start all members with --peer-secret-file FILE; /docs/operations/peer-authentication says how without a standstill"
+            "Generate a secret with `coracle cert secret FILE`, and start all members with --peer-secret-file FILE; to do this without downtime, see /docs/operations/peer-authentication"
         },
     }
 }
@@ -61,8 +61,8 @@ fn clients(config: &Config, is_closed: bool) -> Door {
         is_open: [config.listen].into_iter().chain(config.etcd_listen).any(is_reachable)
             && config.tls_client_auth != ClientAuth::Required
             && !is_closed,
-        danger: "Whoever reaches the port for clients can read and change everything",
-        remedy: "`coracle init` closes it without a restart; /docs/operations/authentication says how while programs use it",
+        danger: "Anyone who can reach the client port can read and change all data",
+        remedy: "Run `coracle init` to enable authentication without a restart; if clients already use the cluster, see /docs/operations/authentication",
     }
 }
 

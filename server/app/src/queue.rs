@@ -1,4 +1,4 @@
-//! ② Queues: messages that are worked on once, in order; and barrier queues, whose items wait for each other.
+//! Work queues, whose messages are processed once and in order, and barrier queues, whose items are released together.
 
 mod consume;
 mod generation;
@@ -30,24 +30,24 @@ pub use operate::{
 };
 pub use receive::{Received, receive};
 
-/// A queue as it is looked at.
+/// A queue as clients see it.
 pub struct Shown {
     pub statistics: Statistics,
-    /// Of a barrier queue.
+    /// Set for a barrier queue.
     pub progress: Option<Progress>,
-    /// The first of the receivers in line, where it is looked at alone.
+    /// The first receivers in the wait queue. Set only when a single queue is read.
     pub consumers: Option<Vec<Consumer>>,
 }
 
-/// How queues are read where many are.
+/// Lists queues, without their waiting receivers.
 pub static QUEUES: Family<Shown> =
     Family { recipe: queue::NAME, names: queue::list, read: without_line, is_whole: false };
 
-/// How one queue is read.
+/// Reads one queue, with its waiting receivers.
 pub static QUEUE: Family<Shown> =
     Family { recipe: queue::NAME, names: queue::list, read: with_line, is_whole: false };
 
-/// Receivers shown of a line.
+/// The maximum number of waiting receivers in a response.
 const CONSUMERS: usize = 100;
 
 fn without_line(view: View<'_>, name: &str, _: usize) -> Option<Shown> {
@@ -60,16 +60,16 @@ fn with_line(view: View<'_>, name: &str, most: usize) -> Option<Shown> {
     Some(Shown { consumers, ..without_line(view, name, most)? })
 }
 
-/// Which deliveries were current, in the order asked, and how long they are nobody else's now, if that was asked.
+/// Which receipts were current, in request order, and the new visibility timeout if the request set one.
 pub struct Settled {
     pub current: Vec<bool>,
     pub visibility: Option<Millis>,
 }
 
-/// Send messages: all or none, one behind the other.
+/// Sends messages atomically and in order.
 ///
 /// # Errors
-/// The queue does not take them.
+/// The queue rejects the messages, for example because it is full.
 pub async fn send(app: &App, caller: Caller, wanted: Send) -> Result<Done<Vec<Sent>>, Fault> {
     app.run(caller, Operation::Send(wanted)).await?.and_then(|outcome| match outcome {
         Outcome::Sent(sent) => Ok(sent),
@@ -77,15 +77,15 @@ pub async fn send(app: &App, caller: Caller, wanted: Send) -> Result<Done<Vec<Se
     })
 }
 
-/// Acknowledge deliveries: their messages are done.
+/// Acknowledges deliveries, which removes their messages.
 ///
 /// # Errors
-/// A delivery is settled, and all were to be current.
+/// A receipt is stale, and the request required all to be current.
 pub async fn ack(app: &App, caller: Caller, receipts: Receipts) -> Result<Done<Settled>, Fault> {
     settle(app, caller, Operation::Ack(receipts)).await
 }
 
-/// Give deliveries back.
+/// Returns delivered messages to the queue.
 ///
 /// # Errors
 /// As [`ack`].
@@ -93,7 +93,7 @@ pub async fn nack(app: &App, caller: Caller, receipts: Receipts, nack: Nack) -> 
     settle(app, caller, Operation::Nack(receipts, nack)).await
 }
 
-/// Let the visibility of deliveries begin anew.
+/// Restarts the visibility timeout of deliveries.
 ///
 /// # Errors
 /// As [`ack`].
@@ -113,7 +113,7 @@ async fn settle(app: &App, caller: Caller, operation: Operation) -> Result<Done<
     })
 }
 
-/// Take one message out, whatever its state: how many that were.
+/// Removes one message in any state. Returns the number removed.
 ///
 /// # Errors
 /// There is no such message.
@@ -135,32 +135,40 @@ fn config(app: &App, name: &str) -> Config {
     app.node.read(|store| queue::config(store.view(), name))
 }
 
-/// Watch what there is to watch, which may be another while it is registered.
+/// Watches the selections that `what` returns. They can change during registration, so this repeats until they are
+/// stable.
 fn watching(app: &App, what: impl Fn(View<'_>) -> Vec<Selection>) -> Watches {
     let mut watches = Watches::default();
     while watches.on(&app.node, app.node.read(|store| what(store.view()))) {}
     watches
 }
 
-/// There is no such queue.
+/// The `queue_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> Fault {
-    Fault::new(Code::QueueNotFound, format!("the queue has nothing and is not configured queue={name}"))
-        .with("queue", name)
+    Fault::new(
+        Code::QueueNotFound,
+        format!("no such queue: it has no messages and no configuration queue={name}"),
+    )
+    .with("queue", name)
 }
 
-/// Why a queue did not do it. The receipts of a refusal name no queue, so they are given as ids.
+/// Converts a queue rejection into an API error. Receipts in a rejection do not name their queue, so they are reported
+/// as message IDs.
 #[must_use]
 pub fn fault(refusal: &Refusal) -> Fault {
     match refusal {
-        // To somebody who may not read it.
-        Refusal::Full(0, 0) => Fault::new(Code::QueueFull, "the queue takes no more"),
+        // The counts were redacted for a principal without read permission.
+        Refusal::Full(0, 0) => Fault::new(Code::QueueFull, "the queue is full"),
         Refusal::Full(length, max) => {
-            let detail = format!("the queue takes no more length={length} max={max}");
+            let detail = format!("the queue is full length={length} max={max}");
             Fault::new(Code::QueueFull, detail).with("length", length).with("max", max)
         }
         Refusal::ReceiptStale(receipt) => {
-            let detail = format!("the delivery is settled, timed out or never was id={}", receipt.id);
+            let detail = format!(
+                "the receipt is stale: its delivery was already settled, timed out or never existed id={}",
+                receipt.id
+            );
             Fault::new(Code::ReceiptStale, detail)
                 .with("id", receipt.id.to_string())
                 .with("delivery", receipt.delivery.0)
@@ -171,52 +179,58 @@ pub fn fault(refusal: &Refusal) -> Fault {
         }
         Refusal::WrongKind(kind, what) => {
             let kind = kind_word(*kind);
-            let detail = format!("{what} is not for this kind of queue kind={kind}");
+            let detail = format!("{what} is not supported by this kind of queue kind={kind}");
             Fault::new(Code::QueueKindMismatch, detail).with("kind", kind).with("what", what)
         }
-        Refusal::SessionRequired => {
-            Fault::new(Code::SessionRequired, "the queue has one consumer, known by its session")
-        }
+        Refusal::SessionRequired => Fault::new(
+            Code::SessionRequired,
+            "the queue is single_active and identifies its consumer by session; give session, ttl or hold=true",
+        ),
         Refusal::TooManyWaiters(max) => {
-            Fault::new(Code::TooManyWaiters, format!("the line is as long as a line may be max={max}"))
+            Fault::new(Code::TooManyWaiters, format!("the wait queue is full; retry later max={max}"))
                 .with("max", max)
         }
         Refusal::NotEmpty(length) => {
-            let detail = format!("the kind changes while the queue is empty length={length}");
+            let detail = format!("the kind of a queue can be changed only while it is empty length={length}");
             Fault::new(Code::QueueNotEmpty, detail).with("length", length)
         }
-        Refusal::TicketGone => {
-            Fault::new(Code::SessionExpired, "the receiver has left the line, with its session or by itself")
-        }
+        Refusal::TicketGone => Fault::new(
+            Code::SessionExpired,
+            "the receiver is no longer in the wait queue: it left, or its session ended",
+        ),
         Refusal::NotActive(active) => {
             let active = active.map(|session| session.to_string());
             let shown = active.as_deref().unwrap_or("none");
-            Fault::new(Code::NotConsumer, format!("the session is not the consumer consumer={shown}"))
-                .with("consumer", active)
+            Fault::new(
+                Code::NotConsumer,
+                format!("the session is not the queue's active consumer consumer={shown}"),
+            )
+            .with("consumer", active)
         }
         Refusal::SignalUnknown(name) => {
-            Fault::argument("signal", format!("the queue waits for no such signal signal={name}"))
+            Fault::argument("signal", format!("the queue does not wait for this signal signal={name}"))
         }
         Refusal::NotInCharge(claim) => {
-            let detail = format!("only the holder of a claim controls the queue claim={claim}");
+            let detail =
+                format!("only the holder of the configured claim can control the queue claim={claim}");
             Fault::new(Code::FenceStale, detail).with("claim", claim)
         }
         Refusal::DelayPastRetention(delay, most) => too_late(*delay, "retention", *most),
         Refusal::DelayPastTtl(delay, most) => too_late(*delay, "ttl", *most),
-        Refusal::NotFound => Fault::new(Code::QueueNotFound, "there is nothing of that name"),
+        Refusal::NotFound => Fault::new(Code::QueueNotFound, "no such queue"),
     }
 }
 
 fn too_late(delay: Millis, bound: &str, most: Millis) -> Fault {
     let [delay, most] = [delay, most].map(|span| Span::from_millis_saturating(span.0));
-    let advice = format!("shorten the delay, or raise the {bound}, which counts from the send");
+    let advice = format!("shorten the delay, or raise the {bound}, which starts when the message is sent");
     Fault::argument(
         "delay",
         format!("the message would be dropped before it is due: {advice} delay={delay} {bound}={most}"),
     )
 }
 
-/// As in the wire's words.
+/// The API name of a kind of queue.
 fn kind_word(kind: Kind) -> &'static str {
     match kind {
         Kind::Fifo => "fifo",

@@ -1,5 +1,5 @@
-//! The one door for reads: how fresh the state has to be, and whether to wait until it is another. What is read there:
-//! [`crate::look`], or the family.
+//! Prepares reads: brings this node to the freshness that a request requires, and implements long polls. The data
+//! itself is read by [`crate::request::objects`] or by the resource's module.
 
 use std::future::Future;
 use std::time::Duration;
@@ -15,22 +15,22 @@ use crate::rest::{Leave, Woken};
 use crate::soon::Soon;
 use crate::{Admitted, App, Caller, Fault};
 
-/// Changes and events looked at under one hold of the state's lock.
+/// The maximum number of changes and events scanned per acquisition of the state lock.
 const SCAN: usize = 2048;
-/// How many revisions ahead of the cluster a reader may wait on purpose.
+/// How far beyond the cluster's revision a client may deliberately wait.
 pub(crate) const AHEAD: u64 = 1000;
 
 /// How fresh the state has to be for a read.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Freshness {
-    /// Whatever this node has, unless it is older than `max_stale`. Otherwise all that was acknowledged before.
+    /// Read this node's state as it is, unless it is older than `max_stale`. If false, the read is linearizable.
     pub stale: bool,
     pub max_stale: Option<Span>,
     /// This node must have at least this revision.
     pub min_revision: Option<Revision>,
 }
 
-/// A long poll: answer when something after `after` happened, or nothing did for `wait`.
+/// A long poll: respond when something has changed after the revision `after`, or when `wait` has passed.
 #[derive(Debug, Clone, Copy)]
 pub struct LongPoll {
     pub wait: Span,
@@ -38,37 +38,39 @@ pub struct LongPoll {
 }
 
 impl App {
-    /// Make sure that this node reflects everything acknowledged before.
+    /// Waits until this node has applied every write that was acknowledged before the call.
     ///
     /// # Errors
-    /// Nobody could be asked in time.
+    /// The leader cannot be reached in time.
     pub(crate) async fn barrier(&self, deadline: Instant) -> Result<(), Fault> {
         let behind = |circumstance| match circumstance {
-            // Nothing was decided for whoever only reads.
+            // A read proposes nothing, so it must not report a committed write.
             Circumstance::Behind => Circumstance::NoLeader,
             other => other,
         };
         Ok(self.node.read_barrier(deadline).await.map_err(behind)?)
     }
 
-    /// Wait until this node has a revision, which may never come to be.
+    /// Waits until this node has applied a revision, which the cluster may never reach.
     ///
     /// # Errors
-    /// It has not in time.
+    /// `not_ready` at the deadline.
     pub(crate) async fn reach(&self, revision: Revision, deadline: Instant) -> Result<(), Fault> {
         if self.node.wait_revision(revision, deadline).await.is_ok() {
             return Ok(());
         }
         let newest = self.revision();
-        let detail = format!("this node has not got so far in time min_revision={revision} newest={newest}");
+        let detail = format!(
+            "this node did not reach the requested revision in time; retry, or use another node min_revision={revision} newest={newest}"
+        );
         let fault = Fault::new(Code::NotReady, detail);
         Err(fault.with("min_revision", revision).with("newest", newest).at_revision(newest))
     }
 
-    /// The door: bring this node to where a caller may look at what it wants to read.
+    /// The entry point for reads: waits until this node's state is as fresh as the request requires.
     ///
     /// # Errors
-    /// It does not get there in time.
+    /// This node cannot reach the required freshness in time.
     pub async fn settle(&self, caller: &Caller, what: &Selection, freshness: Freshness) -> Result<(), Fault> {
         let Caller { principal, deadline, .. } = caller;
         tracing::trace!(who = ?principal, ?what, "reads");
@@ -86,11 +88,11 @@ impl App {
         Ok(())
     }
 
-    /// Whether a position that a reader names lies beyond the `newest` of the whole cluster, and not only of this node.
-    /// Then the reader has it from another history: the cluster was made anew.
+    /// Whether a client's position is beyond the `newest` of the whole cluster, not only of this node. If so, the
+    /// position comes from a different history, because the cluster was recreated.
     ///
     /// # Errors
-    /// Nobody could be asked in time.
+    /// The leader cannot be reached in time.
     pub(crate) async fn is_foreign(
         &self,
         caller: &Caller,
@@ -104,15 +106,16 @@ impl App {
         Ok(position > self.node.read(&newest))
     }
 
-    /// Whether a reader stays though the node is cut off: it comes while that is so, and takes a state of any age.
+    /// Whether a wait or stream continues although this node is cut off: it started while the node was cut off, and
+    /// accepts state of any age.
     pub(crate) fn stays(&self, freshness: Freshness) -> bool {
         freshness.stale && freshness.max_stale.is_none() && self.is_cut_off()
     }
 
-    /// What to wait on for a long poll; `None` if something has changed already.
+    /// Starts a long poll. Returns `None` if something has already changed.
     ///
     /// # Errors
-    /// This node does not get to where it may look, or has no place for one more that waits.
+    /// This node cannot reach the required freshness in time, or has too many waiters.
     pub async fn quiet(
         &self,
         caller: &Caller,
@@ -140,8 +143,8 @@ impl App {
         }))
     }
 
-    /// Find something in the state: now, or at one of the changes within the selection until `end`. `None`: it was not found
-    /// in time.
+    /// Evaluates `look` now and after each change in the selection, until it returns `Some`. The result is `None` if
+    /// that has not happened by `end`.
     pub async fn find<T: Send + 'static>(
         &self,
         selection: Selection,
@@ -153,7 +156,7 @@ impl App {
         self.find_with(selection, end, look).await
     }
 
-    /// The same where a look takes a while; it says which revision it shows.
+    /// Like [`App::wait_until`], for an asynchronous check that also returns the revision that it read.
     pub async fn find_with<T: Send + 'static, F: Future<Output = (Option<T>, Revision)> + Send>(
         &self,
         selection: Selection,
@@ -169,11 +172,11 @@ impl App {
         Soon::Later(Box::pin(async move { app.until(watch, end, found.1, look).await }))
     }
 
-    /// Wait until `look` finds something that was not there at a revision, at most until `end`; it looks at each change
-    /// that `watch` tells of, and says which revision it shows. `None`: it was not found in time.
+    /// Evaluates `look` after each change that `watch` reports, until it returns `Some` or until `end`. `revision` is
+    /// that of the last unsuccessful check, and `look` returns the revision that it read.
     ///
     /// # Errors
-    /// The node stops, or has no place for one more that waits.
+    /// This node is shutting down, is cut off, or has too many waiters.
     pub async fn until<T, F: Future<Output = (Option<T>, Revision)>>(
         &self,
         mut watch: Watch,
@@ -207,18 +210,20 @@ pub struct Quiet {
 }
 
 impl Quiet {
-    /// Wait for a change or the end. True: something has changed. False: nothing did, up to and including the revision.
+    /// Waits for a change or the timeout. Returns true if something has changed, and false if nothing changed up to and
+    /// including the returned revision.
     ///
     /// # Errors
-    /// The node stops, or is cut off.
+    /// This node is shutting down or is cut off.
     pub async fn wait(self) -> Result<(bool, Revision), Fault> {
         let Self { app, mut watch, selection, after, end, stays, place } = self;
         let changed = loop {
             match app.rest(watch.changed(), Some(end)).await {
                 Woken::Changed(revision) if revision > after => break true,
-                // It was known when the wait began; but only the first change is told, and there may be a newer one.
+                // This change predates the wait. But a watch reports only its first change, and there may be a newer
+                // one.
                 Woken::Changed(_) => {
-                    // The end of a lease is in no change.
+                    // The end of a lease is not recorded in the history.
                     let has_ended = |id| app.node.read(|store| store.end_of_lease(id).is_some());
                     if matches!(selection, Selection::Session(id) if has_ended(id))
                         || Box::pin(touched_since(&app.node, &selection, after)).await
@@ -236,29 +241,29 @@ impl Quiet {
             return Ok((true, app.revision()));
         }
         let (quiet, revision) = Box::pin(quiet_up_to(&app.node, &mut watch, app.deadline())).await?;
-        // What the caller has from a revision that never came is not what is here.
+        // If the cluster never reached the client's revision, the client's data differs from this state.
         let never_came =
             after > revision && Box::pin(app.barrier(app.deadline())).await.is_ok() && after > app.revision();
         Ok((!quiet || never_came, revision))
     }
 }
 
-/// A revision this node has applied, and whether the watch had nothing to tell up to it.
+/// Returns a revision that this node has applied, and whether the watch has no change up to it.
 ///
 /// # Errors
-/// The node does not get there in time.
+/// The revision is not announced in time.
 pub async fn quiet_up_to(
     node: &Node,
     watch: &mut Watch,
     deadline: Instant,
 ) -> Result<(bool, Revision), Fault> {
     let revision = node.read(Store::revision);
-    // Watchers are told before the revision is announced as reached: after this nothing up to it is under way.
+    // Watchers are notified before a revision is announced, so no notification up to it is pending after this.
     node.wait_revision(revision, deadline).await?;
     Ok((watch.changed().now_or_never().is_none(), revision))
 }
 
-/// Whether the selection has changed after a revision, as far as history tells; what is compacted counts as changed.
+/// Whether the selection has changed after a revision. Compacted history counts as changed.
 async fn touched_since(node: &Node, selection: &Selection, mut after: Revision) -> bool {
     loop {
         match node.read(|store| touched_next(store, selection, after)) {
@@ -269,7 +274,8 @@ async fn touched_since(node: &Node, selection: &Selection, mut after: Revision) 
     }
 }
 
-/// The same, or up to where it has not. What others may wait for are a few hundred events.
+/// One bounded step of [`has_changed_since`], so that other tasks wait for a few hundred events at most. `Err` is the
+/// revision up to which nothing has changed.
 fn touched_next(store: &Store, selection: &Selection, after: Revision) -> Result<bool, Revision> {
     if after >= store.revision() {
         return Ok(false);
@@ -293,7 +299,7 @@ fn touched_next(store: &Store, selection: &Selection, after: Revision) -> Result
     Ok(false)
 }
 
-/// Up to 1/16 longer, so that the polls of many clients do not stay in step.
+/// Lengthens a wait by up to 1/16 at random, so that the polls of many clients do not stay synchronized.
 fn jittered(wait: Duration) -> Duration {
     wait + wait.mul_f64(world::random::<f64>() / 16.0)
 }

@@ -1,4 +1,4 @@
-//! ② Counters of requests that the node or the cluster had no capacity for.
+//! Counts the requests that the node or the cluster rejected for lack of capacity.
 //!
 //! They are counted where the decision is made, so every protocol is included, whatever status it reports.
 
@@ -12,7 +12,7 @@ use coracle_store::{Refusal, Reply};
 use crate::refusal::refused;
 use crate::{App, Fault};
 
-/// The limits of roles are counted in [`crate::access::Gate`].
+/// The error codes that are counted. Role limits are counted in [`crate::auth::AuthState`].
 const REASONS: [Code; 10] = [
     Code::QuotaExceeded,
     Code::DiskFull,
@@ -26,7 +26,7 @@ const REASONS: [Code; 10] = [
     Code::TooManyInFlight,
 ];
 
-/// See the module.
+/// One counter for each capacity-related error code.
 #[derive(Default)]
 pub struct Rejections([AtomicU64; REASONS.len()]);
 
@@ -42,7 +42,7 @@ impl Rejections {
     pub(crate) fn count_proposal(&self, result: &Result<Reply, Circumstance>) {
         let is_about_capacity = |refusal: &Refusal| match refusal {
             Refusal::QuotaExceeded(..) => true,
-            // Those of etcd's v2 API have no code.
+            // Rejections of etcd's v2 API have no error code.
             Refusal::Program(bytes) => {
                 !matches!(recipes::Refusal::decode(bytes), Ok(recipes::Refusal::V2(_)))
             }

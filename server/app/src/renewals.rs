@@ -1,4 +1,4 @@
-//! Sessions kept alive through this node, and how long they are good for: a lower bound without asking the leader.
+//! Renews sessions on behalf of clients, and tracks a lower bound on their remaining TTL without contacting the leader.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -10,15 +10,16 @@ use tokio::time::Instant;
 
 use crate::App;
 
-/// Sessions remembered; beyond it the ones that ran out are dropped, then all.
+/// The maximum number of tracked sessions. At the limit, expired entries are dropped, and then all if that is not
+/// enough.
 const SESSIONS: usize = 200_000;
 
-/// Until when each session renewed here is good for.
+/// For each session renewed through this node, the time until which it is certainly alive.
 #[derive(Default)]
 pub struct Renewals(Mutex<HashMap<SessionId, Instant>>);
 
 impl Renewals {
-    /// A renewal was acknowledged: the session is good for `valid_for` from `received`.
+    /// Records an acknowledged renewal: the session is alive for `valid_for`, counted from `received`.
     pub fn note(&self, session: SessionId, received: Instant, valid_for: Duration) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.len() >= SESSIONS {
@@ -31,51 +32,51 @@ impl Renewals {
         *until = (*until).max(received + valid_for);
     }
 
-    /// The session has ended.
+    /// Forgets a session that has ended.
     pub fn forget(&self, session: SessionId) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&session);
     }
 
-    /// Time left, if a renewal seen here still counts.
+    /// The remaining TTL, if a renewal through this node is still in effect.
     pub fn valid_for(&self, session: SessionId, now: Instant) -> Option<Duration> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(&session).and_then(|until| until.checked_duration_since(now)).filter(|left| !left.is_zero())
     }
 }
 
-/// A session kept alive for a caller that waits, or for as long as its connection lives.
+/// Keeps a session alive for a client that waits or stays connected.
 pub struct Renewal {
     pub session: SessionId,
     pub ttl: Duration,
     pub next: Instant,
-    /// Until when the session is alive: certainly, once it was opened or renewed here.
+    /// Until when the session is alive. This is certain only once it was opened or renewed through this node.
     pub until: Instant,
     is_sure: bool,
 }
 
-/// The reason of a hold that ended because the leader says that its session has.
+/// The `reason` of a lost hold whose session the leader reports as ended.
 pub const SESSION_EXPIRED: &str = "session_expired";
-/// The reason of a hold whose time ran out without a renewal.
+/// The `reason` of a lost hold whose TTL ran out without a successful renewal.
 pub const NOT_RENEWED: &str = "not_renewed";
 
-/// What a try to renew has come to.
+/// The result of one renewal attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewed {
     Good,
-    /// Not now: nobody could be asked.
+    /// The leader could not be reached. Try again later.
     Later,
     /// The session has ended, or may have by now.
     Lost(&'static str),
 }
 
 impl Renewal {
-    /// A session that was opened (or renewed) by a request received at `since`.
+    /// Starts with a session that was opened or renewed by a request received at `since`.
     #[must_use]
     pub fn new(session: SessionId, ttl: Duration, since: Instant) -> Self {
         Self { session, ttl, next: since + ttl / 3, until: since + ttl, is_sure: true }
     }
 
-    /// One that an earlier request opened: nobody knows when it was renewed last, so the next time is now.
+    /// If `found`, an earlier request opened the session. Its last renewal is then unknown, so the next one is due now.
     #[must_use]
     pub fn found_again(self, found: bool) -> Self {
         if found { Self { next: Instant::now(), is_sure: false, ..self } } else { self }
@@ -86,7 +87,7 @@ impl Renewal {
         Instant::now() >= self.next
     }
 
-    /// Renew now.
+    /// Renews the session now.
     pub async fn renew(&mut self, app: &App) -> Renewed {
         let received = Instant::now();
         match app.node.renew(self.session, app.deadline().min(received + self.ttl)).await {

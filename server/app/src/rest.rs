@@ -1,4 +1,4 @@
-//! ⑥ Resting until there is something to do: the one place where whoever waits is woken, whatever it waits for.
+//! Suspends and wakes waiters. Every wait and stream sleeps in [`App::wait_for_wakeup`], whatever it waits for.
 
 use std::future::{Future, poll_fn};
 use std::task::Poll;
@@ -11,27 +11,27 @@ use tokio::time::Instant;
 
 use crate::{App, Fault};
 
-/// What ended a rest.
+/// Why a waiter was woken.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Woken<T> {
     Changed(T),
-    /// The moment has come.
+    /// The timer has expired.
     Time,
-    /// It is no use to wait at this node.
+    /// This node can no longer serve the wait.
     Leave(Leave),
 }
 
-/// Why a caller is sent to another node.
+/// Why a client is sent to another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leave {
-    /// The node stops.
+    /// The node is shutting down.
     Draining,
-    /// The node does not learn what happens in its cluster.
+    /// The node has lost contact with its cluster.
     CutOff,
 }
 
 impl App {
-    /// Rest until something changes, a moment comes, or the node stops or is cut off.
+    /// Sleeps until `change` completes, `until` is reached, or the node starts draining or is cut off.
     pub async fn rest<T>(&self, change: impl Future<Output = T>, until: Option<Instant>) -> Woken<T> {
         let _timer = traced::during(Stage::Wait);
         let moment = async {
@@ -50,12 +50,13 @@ impl App {
     }
 }
 
-/// Watches on all that somebody waits for.
+/// The watches on everything that one waiter waits for.
 #[derive(Default)]
 pub struct Watches(Vec<(Selection, Watch)>);
 
 impl Watches {
-    /// Watch these, and nothing else. True: something is watched only from now on, so look again.
+    /// Watches exactly these selections. Returns true if they differ from the previous ones. The caller must then read
+    /// the state again, because earlier changes were not observed.
     pub fn on(&mut self, node: &Node, selections: Vec<Selection>) -> bool {
         if selections.iter().eq(self.selections()) {
             return false;
@@ -69,7 +70,7 @@ impl Watches {
         self.0.iter().map(|(selection, _)| selection)
     }
 
-    /// Until one of them has something new.
+    /// Waits until one of the watches reports a change.
     pub async fn changed(&self) {
         poll_fn(|context| {
             let is_new = self.0.iter().any(|(_, watch)| watch.poll_changed(context).is_ready());
@@ -79,19 +80,21 @@ impl Watches {
     }
 }
 
-/// How a wait is answered.
+/// The error that ends a wait.
 impl From<Leave> for Fault {
     fn from(why: Leave) -> Self {
         match why {
-            Leave::Draining => Self::new(Code::ShuttingDown, "the node is shutting down; ask another node"),
+            Leave::Draining => {
+                Self::new(Code::ShuttingDown, "the node is shutting down; retry on another node")
+            }
             Leave::CutOff => {
-                Self::new(Code::NoLeader, "the node is cut off from its cluster; ask another node")
+                Self::new(Code::NoLeader, "the node has lost contact with its cluster; retry on another node")
             }
         }
     }
 }
 
-/// How a stream ends.
+/// The reason in a stream's `bye` frame.
 impl From<Leave> for ByeReason {
     fn from(why: Leave) -> Self {
         match why {

@@ -1,4 +1,4 @@
-//! ② Semaphores: so many permits, and a line of those who want some.
+//! Semaphores: a limited number of permits, and a wait queue of the sessions that request them.
 
 use coracle_api::Code;
 use coracle_recipes::semaphore::{self, Claim as Held, Hold, Operation, Outcome, Refusal, Shown};
@@ -10,30 +10,30 @@ use crate::look::Family;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// How semaphores are read.
+/// Reads and lists semaphores.
 pub static SEMAPHORES: Family<Shown> =
     Family { recipe: semaphore::NAME, names: semaphore::names, read: semaphore::read, is_whole: true };
 
 /// The claim on permits.
 pub struct Acquire(pub semaphore::Acquire);
 
-/// Left the line, because the limit was lowered below what it wants.
+/// A waiter that was removed because the limit was lowered below the number of permits that it requested.
 pub struct TurnedAway {
     session: SessionId,
     limit: u64,
 }
 
-/// The holds that an operator has ended.
+/// The holds that an operator has broken.
 pub struct Broken {
     pub ended: Vec<Hold>,
-    /// More than are named.
+    /// More holds were broken than are listed.
     pub more: bool,
 }
 
-/// Give permits back; answers who holds because of that.
+/// Releases permits. Returns the holds that were granted as a result.
 ///
 /// # Errors
-/// The session (with that token) holds none.
+/// The session holds no permits, or the fencing token does not match.
 pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<Done<Vec<Hold>>, Fault> {
     let stake = semaphore::stake(&claim.semaphore, claim.session);
     app.release(caller, stake, Operation::Release(claim)).await?.and_then(|outcome| match outcome {
@@ -43,24 +43,25 @@ pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<Done<Vec<
     })
 }
 
-/// Renew the session, if it holds permits.
+/// Renews the session if it holds permits.
 ///
 /// # Errors
-/// The session (with that token) holds none.
+/// The session holds no permits, or the fencing token does not match.
 pub async fn renew(app: &App, caller: &Caller, claim: &Held) -> Result<Done<Renewed>, Fault> {
     let token = |store: &Store| match semaphore::poll(store.view(), &claim.semaphore, claim.session) {
         Turn::Granted(hold) => Some(hold.token),
         Turn::Waiting(_) | Turn::Gone => None,
     };
-    let otherwise = (Code::NotHolder, "the session (with that token) does not hold permits");
+    let otherwise = (Code::NotHolder, "the session holds no permits, or the fencing token does not match");
     let stake = semaphore::stake(&claim.semaphore, claim.session);
     app.renew_hold(caller, (claim.session, stake), claim.token, token, otherwise).await
 }
 
-/// Hand permits to another session, past the line. Answers what that has then.
+/// Transfers permits to another session, bypassing the wait queue. Returns that session's fencing token and remaining
+/// TTL.
 ///
 /// # Errors
-/// The session (with that token) holds none, or the other one may not.
+/// The session holds no permits, the fencing token does not match, or the other session cannot hold them.
 pub async fn transfer(app: &App, caller: Caller, claim: Held, to: SessionId) -> Result<Done<Renewed>, Fault> {
     let done = app.run(caller, Operation::Transfer(claim, to)).await?.and_then(|outcome| {
         let granted = match &outcome {
@@ -73,7 +74,7 @@ pub async fn transfer(app: &App, caller: Caller, claim: Held, to: SessionId) -> 
     Ok(done.map(|token| Renewed { token, valid_for }))
 }
 
-/// End every hold; the limit goes with the last waiter.
+/// Breaks every hold. The limit is removed with the last waiter.
 ///
 /// # Errors
 /// There is no such semaphore.
@@ -90,10 +91,10 @@ pub async fn break_all(
     })
 }
 
-/// Set the limit, for good. Answers the semaphore, and whether it is new.
+/// Sets a permanent limit. Returns the semaphore and whether it is new.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn configure(
     app: &App,
     caller: Caller,
@@ -116,14 +117,14 @@ impl TurnedAway {
     }
 }
 
-/// Whether a place in the line was taken away, as nothing else does.
+/// Whether a waiter's key was removed by force. Only lowering the limit does that.
 fn was_turned_away(store: &Store, place: &Key) -> bool {
     let told = store.key_history(place).next().and_then(|(.., event)| recipes::describe(event));
     told.is_some_and(|it| it.op == "broken" && it.token.is_none())
 }
 
 impl Claim for Acquire {
-    /// The permits; or there are not so many any more.
+    /// The permits, or an error if the limit was lowered below the requested number.
     type Grant = Result<Hold, TurnedAway>;
     type Place = semaphore::Place;
 
@@ -216,14 +217,15 @@ fn blocker(hold: &Hold) -> Blocker {
     Blocker { permits: Some(hold.terms.0), ..Blocker::of(hold) }
 }
 
-/// There is no such semaphore.
+/// The `semaphore_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> Fault {
-    let detail = format!("no such semaphore; acquire with limit= makes one semaphore={name}");
+    let detail =
+        format!("no such semaphore; to create it, acquire with the limit parameter semaphore={name}");
     Fault::new(Code::SemaphoreNotFound, detail).with("semaphore", name)
 }
 
-/// Why a semaphore was not changed.
+/// Converts a semaphore rejection into an API error.
 pub fn fault(refusal: &Refusal) -> Fault {
     match refusal {
         Refusal::Exhausted(holders, free, waiting) => {
@@ -235,21 +237,25 @@ pub fn fault(refusal: &Refusal) -> Fault {
                 .with("waiting", waiting)
         }
         Refusal::NotHolder => {
-            Fault::new(Code::NotHolder, "the session (with that token) does not hold permits")
+            Fault::new(Code::NotHolder, "the session holds no permits, or the fencing token does not match")
         }
         Refusal::FenceStale(current) => stale(*current),
         Refusal::LimitMismatch(limit) => {
-            let detail =
-                format!("the semaphore has another limit, or fewer permits than asked for limit={limit}");
+            let detail = format!(
+                "the semaphore's limit differs from the given one, or is lower than the requested permits limit={limit}"
+            );
             Fault::new(Code::LimitMismatch, detail).with("limit", limit)
         }
         Refusal::OtherClaim(permits) => {
-            let detail = format!("the session has a claim on another number of permits permits={permits}");
+            let detail = format!(
+                "the session already holds or waits for a different number of permits permits={permits}"
+            );
             Fault::new(Code::WouldDeadlock, detail).with("permits", permits)
         }
         Refusal::TooManyWaiters(limit) => too_many(*limit),
-        Refusal::NotFound => {
-            Fault::new(Code::SemaphoreNotFound, "no such semaphore; acquire with limit= makes one")
-        }
+        Refusal::NotFound => Fault::new(
+            Code::SemaphoreNotFound,
+            "no such semaphore; to create it, acquire with the limit parameter",
+        ),
     }
 }

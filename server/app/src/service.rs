@@ -1,4 +1,4 @@
-//! ② Services: who answers under a name, and whom to call next. What is read of them is in [`read`].
+//! Service discovery: registers the instances of a service and picks one to call. Reads are in [`read`].
 
 mod living;
 mod pools;
@@ -21,7 +21,7 @@ pub use living::{renew, report};
 pub use pools::Pools;
 pub use read::{Instances, all, changes_of, instance, instances, not_found, pick, read, wait};
 
-/// How services are listed; also those that are nothing but a name.
+/// Lists services. Every name reads as a service, even one without instances or settings.
 pub static SERVICES: Family<Summary> = Family {
     recipe: service::NAME,
     names: service::names,
@@ -33,33 +33,33 @@ pub static SERVICES: Family<Summary> = Family {
 #[derive(Debug, Clone)]
 pub struct Summary {
     pub census: Census,
-    /// If it has any of its own.
+    /// `None` if the service uses the default settings.
     pub settings: Option<Settings>,
 }
 
-/// How long an instance drains, unless asked otherwise.
+/// The default time for which an instance drains.
 const DRAIN: Millis = Millis(30_000);
 
-/// An instance, and for how long its session is good if it has one.
+/// An instance, and the remaining TTL of its session if it has one.
 #[derive(Debug, Clone)]
 pub struct Shown {
     pub instance: Instance,
     pub valid_for: Option<Span>,
 }
 
-/// What became of a registration.
+/// The result of [`register`].
 #[derive(Debug)]
 pub struct Registered {
     pub shown: Shown,
-    /// There was none of that id before.
+    /// No instance had this ID before.
     pub is_new: bool,
 }
 
-/// What became of the settings of a service.
+/// The result of [`configure`].
 #[derive(Debug)]
 pub struct Configured {
     pub service: Summary,
-    /// It had none of its own before.
+    /// The service had no settings before.
     pub is_new: bool,
 }
 
@@ -70,7 +70,7 @@ impl Summary {
     }
 }
 
-/// An id for an instance that was given none: a random one, but the same for a retry.
+/// Generates a random instance ID. A retry with the same idempotency key gets the same ID.
 #[must_use]
 pub fn draw_id(caller: &Caller) -> Box<str> {
     let named = |call: &Idempotency| {
@@ -79,10 +79,11 @@ pub fn draw_id(caller: &Caller) -> Box<str> {
     format!("{:016x}", caller.idempotency.as_ref().map_or_else(world::random, named)).into()
 }
 
-/// Register an instance, or replace what it said of itself. Who answers the caller settles the withdrawal.
+/// Registers an instance, or replaces its description. The code that responds to the client must disarm the returned
+/// guard.
 ///
 /// # Errors
-/// It was registered anew; or there are as many as there may be.
+/// The instance was replaced by a newer registration, or the service has too many instances.
 pub async fn register(
     app: &App,
     caller: Caller,
@@ -102,7 +103,7 @@ pub async fn register(
     if replayed && let Some(session) = instance.session() {
         app.still_has(session, &stake(session)).await?;
     }
-    // Opened with this registration, unless that was kept or is told again.
+    // This registration opened the session, unless it kept an existing one or is a replay.
     if let Liveness::Ttl(session, ttl) = instance.liveness
         && instance.generation == revision
         && !replayed
@@ -117,10 +118,11 @@ pub async fn register(
     Ok((Done { revision, replayed, outcome: Registered { shown, is_new } }, untold))
 }
 
-/// Remove an instance; by a named claim of a session, only if no other claim of that session wants it.
+/// Deregisters an instance. With a named claim, the instance is removed only if no other claim of that session needs
+/// it.
 ///
 /// # Errors
-/// There is none of that id, or it was registered anew.
+/// There is no such instance, or it was replaced by a newer registration.
 pub async fn deregister(
     app: &App,
     caller: Caller,
@@ -131,10 +133,10 @@ pub async fn deregister(
     Ok(app.release(caller, stake, Operation::Deregister(named)).await?.map(|gone| gone.is_some().into()))
 }
 
-/// Pick an instance no more, and remove it after a while.
+/// Stops picking an instance, and removes it after `remove_after`.
 ///
 /// # Errors
-/// There is none of that id, or it was registered anew.
+/// There is no such instance, or it was replaced by a newer registration.
 pub async fn drain(
     app: &App,
     caller: Caller,
@@ -148,10 +150,10 @@ pub async fn drain(
     })
 }
 
-/// Say how a service is run.
+/// Stores the settings of a service.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn configure(
     app: &App,
     caller: Caller,
@@ -167,34 +169,35 @@ pub async fn configure(
     })
 }
 
-/// Forget the settings of a service; its instances stay.
+/// Deletes the settings of a service. Its instances stay.
 ///
 /// # Errors
-/// It has none.
+/// The service has no settings.
 pub async fn reset(app: &App, caller: Caller, name: &str) -> Result<Done<u64>, Fault> {
     Ok(app.run(caller, Operation::Reset(name.into())).await?.map(|_| 1))
 }
 
-/// What the log refused.
+/// Converts a service rejection into an API error.
 #[must_use]
 pub fn fault(refusal: &service::Refusal) -> Fault {
     use service::Refusal;
     match refusal {
         Refusal::NotFound => Fault::new(Code::InstanceNotFound, "no such instance"),
         Refusal::Replaced(generation) => {
-            let detail = format!("the instance was registered anew generation={generation}");
+            let detail = format!("the instance was replaced by a newer registration generation={generation}");
             Fault::new(Code::InstanceReplaced, detail).with("generation", generation.0)
         }
         Refusal::Lost(session) => {
             let detail = format!(
-                "the session of the instance has ended: register it with a new one session={session}"
+                "the instance's session has ended; register it again with a new session session={session}"
             );
             Fault::new(Code::SessionExpired, detail).with("session", session.to_string())
         }
         Refusal::TooManyInstances(limit) => {
-            let detail = format!("over a limit limit=instances_per_service max={limit}");
+            let detail =
+                format!("the service has too many instances limit=instances_per_service max={limit}");
             Fault::new(Code::TooLarge, detail).with("limit", "instances_per_service").with("max", limit)
         }
-        Refusal::NoSettings => Fault::new(Code::ServiceNotFound, "the service has no settings of its own"),
+        Refusal::NoSettings => Fault::new(Code::ServiceNotFound, "the service has no stored settings"),
     }
 }

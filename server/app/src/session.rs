@@ -1,4 +1,5 @@
-//! ② Sessions: a lifetime for keys and claims. Who renews it lives; when it ends, so does all that hangs on it.
+//! Sessions: lifetimes for keys and claims. A session lives as long as it is renewed, and everything attached to it
+//! ends with it.
 
 mod attached;
 mod kept;
@@ -25,13 +26,13 @@ use crate::{Admitted, App, Caller, Fault, draw_session};
 pub use attached::{Attached, Hold, Lost, Taken, Wait};
 pub use kept::Kept;
 
-/// Lifetime of a session that asks for none.
+/// The default TTL of a session.
 pub const TTL_DEFAULT: Span = match Span::from_secs(15) {
     Some(span) => span,
-    None => panic!("fifteen seconds are a span"),
+    None => panic!("15 seconds is a valid span"),
 };
 
-/// A new session for one thing alone: how that is attached to it, and the session with its lifetime.
+/// Prepares a private session for a single key or claim. Returns the attachment, and the session's ID and TTL.
 #[must_use]
 pub fn private(epoch: Epoch, ttl: Span) -> (Attach, (SessionId, Span)) {
     let id = draw_session(epoch);
@@ -39,7 +40,7 @@ pub fn private(epoch: Epoch, ttl: Span) -> (Attach, (SessionId, Span)) {
 }
 
 impl App {
-    /// Why a session does not live: it is of before a restore, or has ended.
+    /// The error for a session that is not alive: it dates from before a restore, or has ended.
     pub(crate) fn session_gone(&self, id: SessionId) -> Fault {
         self.of_before(id).unwrap_or_else(|| session_expired(id))
     }
@@ -49,16 +50,16 @@ impl App {
     }
 }
 
-/// A session and all that hangs on it.
+/// A session and everything attached to it.
 pub struct Shown {
     pub session: Arc<Session>,
     pub create_revision: Revision,
     pub attached: Attached,
-    /// How long it is good for, as the leader counts it; `None` if that was not asked or nobody knows.
+    /// The remaining TTL according to the leader. `None` if it was not requested or is unknown.
     pub valid_for: Option<Duration>,
 }
 
-/// What a session is told when it is renewed.
+/// The result of [`renew`].
 pub struct Renewed {
     pub valid_for: Duration,
     pub holds: Vec<Hold>,
@@ -66,10 +67,10 @@ pub struct Renewed {
     pub lost: Lost,
 }
 
-/// Open a session. Answers its id, and how long it is good for.
+/// Opens a session. Returns its ID and remaining TTL.
 ///
 /// # Errors
-/// An earlier request with this key opened it, and it has ended; or what can go wrong with any change.
+/// An earlier request with this idempotency key opened the session and it has ended, or the write fails.
 pub async fn open(app: &App, caller: Caller, open: OpenSession) -> Result<Done<(SessionId, Span)>, Fault> {
     let (received, drawn) = (caller.received, (open.id, Span::from_millis_saturating(open.ttl.0)));
     let done = app.write(caller, Operation::OpenSession(open)).await?.and_then(|outcome| match outcome {
@@ -83,10 +84,11 @@ pub async fn open(app: &App, caller: Caller, open: OpenSession) -> Result<Done<(
     Ok(done.map(|id| (id, valid_for)))
 }
 
-/// Renew a session, and change what it says of itself. Answers what it holds, and what was taken from it after a revision.
+/// Renews a session, and updates its progress or metadata. Returns its holds, and what it has lost since the revision
+/// `after`.
 ///
 /// # Errors
-/// The session has ended, or what it says is refused: it may have been renewed all the same.
+/// The session has ended, or the update is rejected. In the second case the session may still have been renewed.
 pub async fn renew(
     app: &App,
     caller: Caller,
@@ -95,21 +97,21 @@ pub async fn renew(
 ) -> Result<Renewed, Fault> {
     let (id, received, deadline) = (update.id, caller.received, caller.deadline);
     let who = caller.principal.clone();
-    // A bare renewal does not go through the log and is idempotent by itself; a guard is judged there, before it counts.
+    // A plain renewal is idempotent and bypasses the log. Guards must be checked in the log before the renewal.
     let guarded = !caller.guards.is_empty();
     let says = update.progress.is_some() || update.meta.is_some();
     let mut update = (says || guarded).then_some((caller, Operation::UpdateSession(update)));
     if guarded && let Some((caller, update)) = update.take() {
         app.write(caller, update).await?;
     }
-    // Otherwise life first: what it has to say may be refused where the log is full or slow.
-    // What it holds is told as it is, also by a node that is behind. A leader that renews has caught up.
+    // Without guards, renew first, because the update may fail if the log is full or slow. The reported holds must be
+    // current even on a lagging node, so it catches up. A leader that renews has already caught up.
     let leads = || app.node.leader() == Some(app.node.id());
     let led = leads();
     let caught_up = async { if led { Ok(()) } else { app.node.unless_cut_off(app.barrier(deadline)).await } };
     let (renewal, mut caught_up) = tokio::join!(app.node.renew(id, deadline), caught_up);
     if renewal.is_ok() && led && !leads() {
-        // It was another who renewed.
+        // Leadership changed, so another node handled the renewal.
         caught_up = app.barrier(deadline).await;
     }
     let valid_for = match renewal {
@@ -135,10 +137,11 @@ pub async fn renew(
     }))
 }
 
-/// Keep a session alive for as long as somebody listens, and tell what was taken from it after a revision.
+/// Keeps a session alive as long as the client stays connected, and reports what it has lost since the revision
+/// `after`.
 ///
 /// # Errors
-/// The session has ended, or nobody could be asked.
+/// The session has ended, or the leader cannot be reached.
 pub async fn hold(
     app: &App,
     caller: Caller,
@@ -164,7 +167,7 @@ pub async fn hold(
     Ok(Done { revision, replayed: false, outcome: stream })
 }
 
-/// End a session. Answers what it gave back.
+/// Closes a session. Returns what it released.
 ///
 /// # Errors
 /// There is no such session.
@@ -176,7 +179,7 @@ pub async fn close(app: &App, caller: Caller, id: SessionId) -> Result<Done<Vec<
     };
     app.renewals.forget(id);
     let revision = done.revision;
-    // The names are in the entry's own events; this node may be a moment behind.
+    // The names are in the entry's events, which this node may not have applied yet.
     let known = app.node.wait_revision(revision, deadline).await.is_ok();
     let change = if known { app.node.read(|store| change_at(store, revision)) } else { None };
     done.and_then(|outcome| {
@@ -195,10 +198,10 @@ fn bare(key: &Key) -> Event {
     Event { key: key.clone(), record: None, previous: None, cause: Cause::SessionClosed }
 }
 
-/// Read a session.
+/// Reads a session.
 ///
 /// # Errors
-/// It has ended, as far as history tells, or there is none.
+/// `session_expired` if the history shows that it has ended, otherwise `session_not_found` or `epoch_changed`.
 pub async fn read(app: &App, id: SessionId) -> Result<(Shown, Revision), Fault> {
     let (shown, revision, was) = app.node.read(|store| {
         let shown = store.session(id).map(|session| Shown::of(store.view(), session));
@@ -210,13 +213,13 @@ pub async fn read(app: &App, id: SessionId) -> Result<(Shown, Revision), Fault> 
             fill_in(app, std::slice::from_mut(&mut shown), revision).await;
             Ok((shown, revision))
         }
-        // History remembers that it was: that is more than "no such".
+        // The history shows that the session existed, which is more precise than "not found".
         None if was => Err(session_expired(id).at_revision(revision)),
         None => Err(app.of_before(id).unwrap_or_else(|| not_found(&id.to_string()))),
     }
 }
 
-/// What lists leave out while the state is locked for them: places in lines, and how long each session is good for.
+/// Adds what listings omit while they hold the state lock: wait queue positions, and each session's remaining TTL.
 pub async fn fill_in(app: &App, sessions: &mut [Shown], at: Revision) {
     app.count_places(at, sessions.iter_mut().flat_map(|shown| &mut shown.attached.waits).collect()).await;
     let ids: Vec<_> = sessions.iter().map(|shown| shown.session.id).collect();
@@ -225,7 +228,8 @@ pub async fn fill_in(app: &App, sessions: &mut [Shown], at: Revision) {
     }
 }
 
-/// Ids within sight that start with `prefix` and are behind another one, at most so many. Printed they sort as the numbers do.
+/// Lists up to `limit` visible session IDs that start with `prefix` and sort after `after`. IDs sort the same as text
+/// and as numbers.
 #[must_use]
 pub fn ids(view: View<'_>, sight: &Sight, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     let least = u64::from_str_radix(&format!("{prefix:0<16}"), 16);
@@ -248,14 +252,14 @@ impl Shown {
         }
     }
 
-    /// A session by its printed id, without what [`fill_in`] knows.
+    /// Reads a session by its hexadecimal ID, without the fields that [`fill_in`] adds.
     #[must_use]
     pub fn by_id(view: View<'_>, id: &str) -> Option<Self> {
         Some(Self::of(view, &*view.session(SessionId(u64::from_str_radix(id, 16).ok()?))?))
     }
 }
 
-/// There is no such session.
+/// The `session_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> Fault {
     Fault::new(Code::SessionNotFound, format!("no such session session={name}")).with("session", name)

@@ -1,17 +1,17 @@
-//! Answers that may still have to be waited for.
+//! Defines [`Deferred`], a result that may still have to be waited for.
 
 use futures::future::BoxFuture;
 
 use crate::Fault;
 
-/// An answer that is there, or one to wait for: for that nothing of the request is needed any more.
+/// A result that is ready, or a future for it. The future borrows nothing from the request.
 pub enum Soon<T> {
     Now(T),
     Later(BoxFuture<'static, Result<T, Fault>>),
 }
 
 impl<T: Send + 'static> Soon<T> {
-    /// The same answer in other words.
+    /// Transforms the result.
     #[must_use]
     pub fn map<U: Send + 'static>(self, f: impl FnOnce(T) -> U + Send + 'static) -> Soon<U> {
         match self {
@@ -20,10 +20,10 @@ impl<T: Send + 'static> Soon<T> {
         }
     }
 
-    /// What is made of the answer, which may turn out to be none.
+    /// Transforms the result with a function that can fail.
     ///
     /// # Errors
-    /// That, if the answer is there.
+    /// The error of `f`, if the result is ready. Otherwise the future returns that error.
     pub fn and_then<U: Send + 'static>(
         self,
         f: impl FnOnce(T) -> Result<U, Fault> + Send + 'static,
@@ -34,7 +34,7 @@ impl<T: Send + 'static> Soon<T> {
         }
     }
 
-    /// The same behind an entry: see [`Fault::after_entry`].
+    /// Applies [`ApiError::with_unknown_effect`] to the future's error.
     #[must_use]
     pub fn after_entry(self) -> Self {
         match self {

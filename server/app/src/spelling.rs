@@ -1,6 +1,7 @@
-//! Which spelling of a name a call means: the folded one, unless something is stored under the bytes that were given.
+//! Resolves the names in requests: to their normalized form, unless something is already stored under the exact bytes
+//! given.
 //!
-//! A name that is folded already costs no look at the state. Why this node's state is enough: ADR 0022.
+//! A name that is already normalized needs no read of the state. ADR 0022 explains why this node's state is sufficient.
 
 use coracle_api::name::{fold, fold_prefix};
 use coracle_recipes::{self as recipes, stored};
@@ -10,11 +11,11 @@ use tokio::time::Instant;
 
 use crate::{App, Fault};
 
-/// From here on all members fold. Before, two of them would take one name for two objects.
+/// The feature level from which all members normalize names. Below it, two members could map one name to two objects.
 const FOLDS: Level = Level::FOUR;
 
 impl App {
-    /// The name of an object of a family, such as `locks`.
+    /// Resolves the name of an object of a resource type, such as `locks`.
     #[must_use]
     pub fn object_name(&self, family: &str, given: &str) -> String {
         self.spelling(given, fold(given).into(), |view| {
@@ -24,13 +25,13 @@ impl App {
         })
     }
 
-    /// The name of an instance, member, party or subscription of an object.
+    /// Resolves the name of an object's instance, member, party or subscription.
     #[must_use]
     pub fn part_name(&self, family: &str, (object, given): (&str, &str)) -> String {
         self.spelling(given, fold(given).into(), |view| stored::part(view, family, (object, given)))
     }
 
-    /// The beginning of names. It never becomes empty, which would mean all of them.
+    /// Resolves a name prefix. A non-empty prefix never becomes empty, which would match all names.
     #[must_use]
     pub fn name_prefix(&self, family: &str, given: &str) -> String {
         let folded = fold_prefix(given);
@@ -45,25 +46,25 @@ impl App {
         folded
     }
 
-    /// The guard of a claim under an unfolded name. If its object ends meanwhile, others are led to the folded one, and
-    /// this claim must not make it anew.
+    /// The guard for a claim under an unnormalized name. If the object is removed meanwhile, other clients resolve to
+    /// the normalized name, so this claim must not recreate it.
     #[must_use]
     pub fn spelling_guard(&self, family: &str, name: &str) -> Option<Condition> {
         (fold(name) != name && self.node.read(Store::level) >= FOLDS)
             .then(|| recipes::Condition::Stored(family.into(), name.into()).encode())
     }
 
-    /// Make sure that this node folds names if any does.
+    /// Ensures that this node normalizes names if any node does.
     ///
     /// # Errors
-    /// Nobody could be asked in time.
+    /// The leader cannot be reached in time.
     pub async fn learn_spelling(&self, deadline: Instant) -> Result<(), Fault> {
         self.has_level(FOLDS, deadline).await.map(drop)
     }
 }
 
-/// How the patterns begin that may match a topic as it is given, and not once it is folded. A subscription of one would
-/// miss the messages.
+/// The prefixes of patterns that may match a topic name as given but not once it is normalized. A subscription with
+/// such a pattern would miss the messages.
 fn patterns(topic: &str) -> Vec<String> {
     let stems = topic.match_indices('.').map(|(dot, _)| &topic[..=dot]);
     stems

@@ -1,4 +1,4 @@
-//! ② Topics: messages for all who follow, and durable subscriptions.
+//! Topics: logs of messages that every reader can follow, and their durable subscriptions.
 
 mod follow;
 mod hold;
@@ -23,7 +23,7 @@ pub use subscription::{
     unsubscribe,
 };
 
-/// How topics are read.
+/// Reads and lists topics.
 pub static TOPICS: Family<Shown> = Family {
     recipe: topic::NAME,
     names: topic::names,
@@ -31,35 +31,35 @@ pub static TOPICS: Family<Shown> = Family {
     is_whole: false,
 };
 
-/// Entries of one delete: more messages than a topic is ever likely to keep.
+/// The maximum number of log entries for one delete. It covers more messages than a topic is likely to keep.
 const DELETE_ENTRIES: u64 = 100_000;
 
-/// The seqs that messages have got.
+/// The seqs of the first and the last published message.
 #[derive(Debug, Clone, Copy)]
 pub struct Published {
     pub first: u64,
     pub last: u64,
 }
 
-/// What became of the bounds of a topic.
+/// The result of [`configure`].
 #[derive(Debug)]
 pub struct Configured {
-    /// It had none before.
+    /// The topic had no retention settings before.
     pub is_new: bool,
     pub topic: Shown,
 }
 
-/// What went with a topic.
+/// How many messages and subscriptions were deleted with a topic.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Deleted {
     pub messages: u64,
     pub subscriptions: u64,
 }
 
-/// Publish messages, one after the other, all or none.
+/// Publishes messages atomically and in order.
 ///
 /// # Errors
-/// Somebody else has published, or the topic is full.
+/// The topic's last seq is not the expected one, or the topic is full.
 pub async fn publish(app: &App, caller: Caller, publish: Publish) -> Result<Done<Published>, Fault> {
     app.run(caller, Operation::Publish(publish)).await?.and_then(|outcome| match outcome {
         Outcome::Published(first, last) => Ok(Published { first, last }),
@@ -67,10 +67,10 @@ pub async fn publish(app: &App, caller: Caller, publish: Publish) -> Result<Done
     })
 }
 
-/// Set the bounds of a topic.
+/// Sets the retention of a topic.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn configure(
     app: &App,
     caller: Caller,
@@ -86,16 +86,16 @@ pub async fn configure(
     })
 }
 
-/// Forget a topic, in as many entries as it takes.
+/// Deletes a topic, in as many log entries as needed.
 ///
 /// # Errors
-/// There is none.
+/// There is no such topic.
 pub async fn delete(app: &App, caller: &Caller, name: &str) -> Result<Done<Deleted>, Fault> {
     let mut deleted = Done { revision: Revision(0), replayed: false, outcome: Deleted::default() };
     for part in 0..DELETE_ENTRIES {
         let caller = caller.part(part).until(app.deadline());
         let done = match app.run(caller, Operation::Delete(name.into())).await {
-            // Somebody else took the rest.
+            // A concurrent request deleted the rest.
             Err(fault) if part > 0 && fault.code == Code::TopicNotFound => break,
             done => done?,
         };
@@ -113,59 +113,58 @@ pub async fn delete(app: &App, caller: &Caller, name: &str) -> Result<Done<Delet
     Ok(deleted)
 }
 
-/// There is no such topic.
+/// The `topic_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> Fault {
-    let detail = format!("no message, no settings and no subscription under this name topic={name}");
+    let detail = format!("no such topic: it has no messages, settings or subscriptions topic={name}");
     Fault::new(Code::TopicNotFound, detail).with("topic", name)
 }
 
-/// Why a topic or subscription was not changed.
+/// Converts a topic or subscription rejection into an API error.
 #[must_use]
 pub fn fault(refusal: &topic::Refusal) -> Fault {
     use topic::Refusal;
     match refusal {
         Refusal::NoSubject(text) => {
-            let detail = format!("tokens with dots between them; * and > stand for tokens actual={text:?}");
+            let detail = format!("invalid topic name or pattern: use parts separated by dots; in a pattern, * and > replace whole parts actual={text:?}");
             Fault::argument("name", detail)
         }
-        Refusal::Stale => Fault::new(Code::ReceiptStale, "settled before, or handed out again since"),
+        Refusal::Stale => Fault::new(Code::ReceiptStale, "the receipt is stale: its message was already settled, or has been redelivered"),
         Refusal::LastSeq(actual) => {
-            let detail = format!("somebody has published since last_seq={actual}");
+            let detail = format!("precondition failed: the topic has a different last seq last_seq={actual}");
             Fault::new(Code::SeqMismatch, detail).with("last_seq", actual)
         }
-        // To somebody who may not read it.
-        Refusal::Full(0, 0) => Fault::new(Code::TopicFull, "the topic would keep more than it may"),
+        // The counts were redacted for a principal without read permission.
+        Refusal::Full(0, 0) => Fault::new(Code::TopicFull, "the topic is full: the publish would exceed its retention limits"),
         Refusal::Full(messages, bytes) => {
-            let detail = format!("the topic would keep more than it may messages={messages} bytes={bytes}");
+            let detail = format!("the topic is full: the publish would exceed its retention limits messages={messages} bytes={bytes}");
             Fault::new(Code::TopicFull, detail).with("messages", messages).with("bytes", bytes)
         }
         Refusal::TooLarge => {
-            Fault::new(Code::TooLarge, "more in one publish than the topic keeps at all limit=retention")
+            Fault::new(Code::TooLarge, "the publish is larger than the topic's whole retention; publish less at once, or raise the retention limit=retention")
                 .with("limit", "retention")
         }
         Refusal::NoTopic => {
-            Fault::new(Code::TopicNotFound, "no message, no settings and no subscription under this name")
+            Fault::new(Code::TopicNotFound, "no such topic: it has no messages, settings or subscriptions")
         }
         Refusal::NoSubscription => Fault::new(Code::SubscriptionNotFound, "no such subscription"),
         Refusal::Consumed(session, since) => {
-            let detail = format!("another session receives session={session} since={since}");
+            let detail = format!("the subscription is exclusive, and another session is its consumer session={session} since={since}");
             Fault::new(Code::SubscriptionBusy, detail)
                 .with("session", session.to_string())
                 .with("since", since.0)
         }
         Refusal::NeedsSession => Fault::new(
             Code::SessionRequired,
-            "an exclusive subscription is received from with session or ttl",
+            "an exclusive subscription identifies its consumer by session; give session or ttl",
         ),
         Refusal::TooManyInFlight(most) => {
-            let detail = format!("acknowledge or give back first max={most}");
+            let detail = format!("too many deliveries are in flight; ack or nack some first max={most}");
             Fault::new(Code::TooManyInFlight, detail).with("max", most)
         }
         Refusal::TooManySubscriptions(most) => {
             let detail = format!(
-                "delete those that nobody reads any more, by their last_read, or receive from one together \
-                 limit=subscriptions_per_topic max={most}"
+                "the topic has too many subscriptions; delete unused ones (see their last_read), or share one between consumers limit=subscriptions_per_topic max={most}"
             );
             Fault::new(Code::TooLarge, detail).with("limit", "subscriptions_per_topic").with("max", most)
         }

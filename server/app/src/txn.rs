@@ -1,4 +1,4 @@
-//! ② Transactions: several changes at once, if all conditions hold.
+//! Transactions: several operations that are applied atomically, depending on conditions.
 
 use coracle_recipes as recipes;
 use coracle_store::command::Transaction;
@@ -9,10 +9,10 @@ use crate::refusal::too_large;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// Do what the transaction says. Conditions that do not hold are no fault: the other branch has happened.
+/// Runs a transaction. A condition that does not hold is not an error: the other branch is applied instead.
 ///
 /// # Errors
-/// One of its operations is refused: then none has happened.
+/// An operation is rejected, in which case none is applied.
 pub async fn run(
     app: &App,
     caller: Caller,
@@ -28,7 +28,7 @@ pub async fn run(
     })
 }
 
-/// The keys that either branch gets.
+/// The keys that either branch reads.
 pub fn gets(transaction: &Transaction) -> impl Iterator<Item = &Key> {
     transaction.then.iter().chain(&transaction.otherwise).filter_map(|operation| match operation {
         Operation::Get(key) => Some(key),
@@ -59,7 +59,7 @@ pub fn response_too_large() -> Fault {
     too_large("transaction_response_bytes", limits::TRANSACTION_RESPONSE_BYTES as u64, None)
 }
 
-/// What a recipe answered to its operation in a transaction.
+/// Decodes the outcome of a recipe's operation within a transaction.
 #[must_use]
 pub fn recipe_outcome(outcome: &Outcome) -> Option<recipes::Outcome> {
     let Outcome::Program(bytes) = outcome else { return None };

@@ -1,8 +1,10 @@
-//! Large bodies on their way: what clients have sent and nobody has answered, and answers that nobody has taken yet.
+//! Limits the memory of large bodies in transit: requests that have no response yet, and responses that clients have
+//! not read.
 //!
-//! One bound for all connections and protocols of a node. A connection keeps what it is given until the last byte is taken, so large
-//! answers stay here and go out in small pieces; streams that send the same share it. When there is too much, the answer
-//! of which nothing was taken for longest goes. Whoever reads it can have it made again, or learns that it was too slow.
+//! All connections and protocols of a node share one limit (`--max-unsent`). A connection buffers whatever it is given
+//! until the last byte is read, so large responses stay here and are sent in small chunks. Streams that send the same
+//! body share one copy. Over the limit, the response that has been stalled longest is dropped. It is then regenerated
+//! for its client, or the client learns that it was too slow.
 
 mod packed;
 
@@ -13,17 +15,17 @@ use bytes::Bytes;
 
 pub use packed::{Packed, Packer, pack};
 
-/// Bodies of at most so many bytes are not counted: a connection has as much room for them anyway.
+/// Bodies of up to this many bytes are not counted, because a connection buffers that much anyway.
 pub const SMALL: usize = 64 * 1024;
-/// What a connection gets at once of a larger one.
+/// The size of the chunks in which a larger body is given to a connection.
 const PIECE: usize = 32 * 1024;
 
-/// The rest of an answer was dropped: its reader took nothing for too long.
+/// The rest of a response was dropped because its client stopped reading for too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("dropped, because its reader was too slow")]
+#[error("the response was dropped because the client read it too slowly")]
 pub struct TooSlow;
 
-/// See the module.
+/// The node's memory budget for large bodies, and the responses that it holds.
 pub struct Unsent {
     max: usize,
     held: Mutex<Held>,
@@ -32,12 +34,13 @@ pub struct Unsent {
 #[derive(Default)]
 struct Held {
     rejected: u64,
-    /// Of requests and of answers.
+    /// The bytes held for requests and, below, for responses.
     requests: usize,
     answers: usize,
     bodies: BTreeMap<u64, Body>,
     next: u64,
-    /// Pieces taken ever. The clock of this module: an answer is as old as the pieces that others took since its last one.
+    /// The total number of chunks read. It is this module's clock: a response's age is the number of chunks that others
+    /// have read since its last one.
     taken: u64,
     dropped: u64,
 }
@@ -45,7 +48,7 @@ struct Held {
 struct Body {
     bytes: Bytes,
     readers: usize,
-    /// When a piece of it was last taken.
+    /// The clock value when a chunk of this body was last read.
     taken: u64,
 }
 
@@ -55,7 +58,7 @@ impl Unsent {
         Arc::new(Self { max: usize::try_from(max).unwrap_or(usize::MAX), held: Mutex::default() })
     }
 
-    /// Bytes held now, and answers that were dropped.
+    /// The bytes currently held, and the number of responses dropped so far.
     pub fn figures(&self) -> (usize, u64) {
         let held = self.lock();
         (held.requests + held.answers, held.dropped)
@@ -67,7 +70,7 @@ impl Unsent {
         self.lock().requests <= self.max / 4 * 3
     }
 
-    /// Keep an answer for a reader who has its first `at` bytes already.
+    /// Stores a response for a client that already has its first `at` bytes.
     pub fn keep(self: &Arc<Self>, bytes: Bytes, at: usize) -> Rest {
         let mut held = self.lock();
         held.taken += 1;
@@ -95,12 +98,12 @@ impl Unsent {
         rest
     }
 
-    /// Room for more of the body of a request that has `own` bytes already; false if there is none.
+    /// Reserves `bytes` more for a request body that already has `own` bytes. Returns false if they do not fit.
     pub fn take_in(&self, bytes: usize, own: usize) -> bool {
         let mut held = self.lock();
         held.requests += bytes;
         held.make_room(self.max, None);
-        // One alone is always taken.
+        // A request is always accepted if it is the only one.
         let fits = held.requests <= self.max || held.requests == own + bytes;
         if !fits {
             held.requests -= bytes;
@@ -115,7 +118,7 @@ impl Unsent {
         self.lock().rejected
     }
 
-    /// A request whose body was taken in is answered.
+    /// Releases the bytes that were reserved for a request body.
     pub fn let_go(&self, bytes: usize) {
         self.lock().requests -= bytes;
     }
@@ -134,7 +137,7 @@ impl Held {
         }
     }
 
-    /// Answers how many readers it had.
+    /// Removes a response, and returns how many readers it had.
     fn remove(&mut self, id: u64) -> u64 {
         let Some(body) = self.bodies.remove(&id) else { return 0 };
         self.answers -= body.bytes.len();
@@ -142,7 +145,7 @@ impl Held {
     }
 }
 
-/// The large body of a request, as far as it was taken in; let go on drop.
+/// The memory reserved for a large request body. It is released on drop.
 pub struct TakenIn {
     unsent: Arc<Unsent>,
     bytes: usize,
@@ -154,7 +157,7 @@ impl TakenIn {
         Self { unsent, bytes: 0 }
     }
 
-    /// Take in more of it; false if there is no room for large bodies.
+    /// Reserves `bytes` more. Returns false if the budget has no space for them.
     pub fn take_in(&mut self, bytes: usize) -> bool {
         let fits = self.unsent.take_in(bytes, self.bytes);
         if fits {
@@ -172,7 +175,7 @@ impl Drop for TakenIn {
     }
 }
 
-/// What one reader still has to get of an answer.
+/// The part of a response that one client has not read yet.
 pub struct Rest {
     unsent: Arc<Unsent>,
     id: u64,
@@ -182,7 +185,7 @@ pub struct Rest {
 }
 
 impl Rest {
-    /// The next piece; `None` at the end.
+    /// The next chunk, or `None` at the end.
     pub fn piece(&mut self) -> Option<Result<Bytes, TooSlow>> {
         if self.at == self.end {
             return None;
@@ -201,11 +204,11 @@ impl Rest {
             return Some(Ok(json));
         }
         self.at += piece.len();
-        // A slice would keep all of it for as long as the connection has this piece.
+        // Copy, because a slice would keep the whole body alive as long as the connection holds this chunk.
         Some(Ok(Bytes::copy_from_slice(&piece)))
     }
 
-    /// Bytes that were taken.
+    /// The number of bytes read so far.
     #[must_use]
     pub fn taken(&self) -> usize {
         self.at

@@ -1,4 +1,4 @@
-//! ② The keys of etcd's v2 API: changed, read as a tree, waited for, and counted.
+//! The operations of etcd's v2 keys API: writes, tree reads, waits and statistics.
 
 mod tally;
 mod waiter;
@@ -16,17 +16,17 @@ use crate::{App, Caller, Fault, etcd};
 pub use tally::{Statistics, Tally, statistics};
 pub use waiter::{Wait, Waiter, wait};
 
-/// Keys taken under one hold of the state's lock.
+/// The number of keys read per acquisition of the state lock.
 const ROWS: usize = 1_000;
 /// A tree with more bytes of values is built on another thread.
 const BYTES: usize = 1024 * 1024;
-/// How long a read that need not be fresh waits to be so.
+/// How long a read without `quorum` tries to catch up before it uses this node's state.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// Why a call was not answered as asked.
+/// The error of a v2 request.
 #[derive(Debug)]
 pub enum No {
-    /// One of etcd's reasons.
+    /// An error that etcd defines.
     Refused(Refusal),
     Fault(Fault),
 }
@@ -37,34 +37,34 @@ impl<T: Into<Fault>> From<T> for No {
     }
 }
 
-/// What is read.
+/// The parameters of [`read`].
 #[derive(Debug)]
 pub struct Read {
     pub path: Path,
     pub recursive: bool,
-    /// All that was acknowledged before, or no answer. Otherwise what this node has will do if no leader answers.
+    /// Require a linearizable read. Otherwise this node's state is used if no leader responds.
     pub quorum: bool,
 }
 
-/// A node with what is in it, as of one index.
+/// A v2 node and its children, as of one index.
 #[derive(Debug)]
 pub struct Found {
     pub tree: Tree,
     pub index: u64,
-    /// It has a great deal: what is made of it is made [`aside`].
+    /// The tree is large, so further processing should run on another thread with [`aside`].
     pub is_crowd: bool,
 }
 
-/// Log time, by which nodes run out.
+/// The log time, which determines when v2 nodes expire.
 #[must_use]
 pub fn now(app: &App) -> Timestamp {
     app.node.figures().now
 }
 
-/// Make one change.
+/// Applies one write.
 ///
 /// # Errors
-/// The tree is not as it has to be for that, and what can go wrong with any change.
+/// The tree does not meet the operation's preconditions, or the write fails.
 pub async fn change(app: &App, caller: Caller, operation: Operation) -> Result<Event, No> {
     let action = operation.verb.action();
     let operation = coracle_recipes::Operation::from(operation).encode();
@@ -78,10 +78,11 @@ pub async fn change(app: &App, caller: Caller, operation: Operation) -> Result<E
     Ok(Done::of(reply)?.recipe::<Operation>()?.outcome)
 }
 
-/// Read a node and what is in it, a slice at a time.
+/// Reads a v2 node and its children, in batches.
 ///
 /// # Errors
-/// It is not there; no leader answers a read by quorum; it took so long that its revision is compacted.
+/// The node does not exist, no leader responds to a quorum read, or the revision was compacted before the read
+/// finished.
 pub async fn read(app: &App, caller: &Caller, read: Read) -> Result<Found, No> {
     let Read { path, recursive, quorum } = read;
     freshen(app, caller, quorum).await?;
@@ -113,7 +114,7 @@ pub async fn read(app: &App, caller: &Caller, read: Read) -> Result<Found, No> {
     Ok(Found { tree, index, is_crowd })
 }
 
-/// Bring this node to all that was acknowledged before; without `quorum` only if that is soon done.
+/// Catches up with all acknowledged writes. Without `quorum`, it gives up after a short time.
 async fn freshen(app: &App, caller: &Caller, quorum: bool) -> Result<(), Fault> {
     if !quorum && app.leader().is_some() && !app.is_cut_off() {
         let timeout = app.node.timing().with_round_trips(PATIENCE, 5);

@@ -1,4 +1,4 @@
-//! ② What takes an entry back if its caller goes away before it is answered.
+//! Undoes a log entry if its client disconnects before it gets the response.
 
 use std::time::Duration;
 
@@ -9,30 +9,31 @@ use tokio::time::Instant;
 
 use crate::{App, Caller};
 
-/// How long a node that reaches no leader goes on trying.
+/// How long a node that cannot reach a leader keeps retrying an undo.
 const TRIES_FOR: Duration = Duration::from_mins(10);
 
-/// Takes something back when it is dropped, unless it was settled. Nothing is awaited between that and the answer.
+/// Proposes an undo when it is dropped, unless it was disarmed. Nothing may be awaited between disarming it and sending
+/// the response.
 pub struct Withdrawal {
     app: App,
     undo: Option<Undo>,
-    /// How long a retry has to take over before that.
+    /// The delay before the undo, during which a retry can take over.
     grace: Duration,
-    /// The caller has been told how it stands.
+    /// The client has been given the result.
     told: bool,
-    /// In whose name, and under which key.
+    /// The principal and idempotency key for the undo.
     pub(crate) caller: Caller,
 }
 
-/// What takes something back. Encoded when it is needed, which is hardly ever.
+/// An action that undoes a request. It is encoded only when needed, which is rare.
 pub enum Undo {
     Close(SessionId),
-    /// A request wants its key in a line of etcd's no more: these steps, in order.
+    /// Removes a request from the wait queue of an etcd lock or election, with these steps in order.
     Etcd(Asker, Stake, Vec<(Step, etcd::Transaction)>),
     Program(Box<recipes::Operation>),
-    /// A request wants these stakes no more; each with what gives it back, if no other request has asked for it.
+    /// Abandons a request's resources. Each has the operation that releases it if it has no other requester.
     Abandon(Asker, Vec<(Stake, recipes::Operation)>),
-    /// A stream keeps its session no more. With `closes` the session ends, if no other stream keeps it.
+    /// A stream no longer keeps its session alive. With `closes`, the session ends unless another stream keeps it.
     LetGo {
         step: Step,
         asker: Asker,
@@ -70,37 +71,37 @@ impl Undo {
 }
 
 impl Withdrawal {
-    /// Without `undo`, what was asked for stays whatever becomes of this call.
+    /// Creates a guard. Without `undo`, the request's effect stays however the request ends.
     #[must_use]
     pub fn new(app: &App, caller: Caller, undo: Option<Undo>) -> Self {
         Self { app: app.clone(), undo, grace: Duration::ZERO, told: false, caller }
     }
 
-    /// Take it back only after a while.
+    /// Delays the undo by `grace`.
     #[must_use]
     pub fn after(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// The caller is answered: what it asked for is its own business now.
+    /// Cancels the undo because the client gets the result, and is now responsible for what it requested.
     pub fn settle(&mut self) {
         (self.undo, self.told) = (None, true);
     }
 
-    /// From now on this takes it back, or nothing.
+    /// Replaces the undo action.
     pub fn arm(&mut self, undo: Option<Undo>) {
         self.undo = undo;
     }
 
-    /// The caller has not been told how it stands, and a retry will find it as it is.
+    /// Whether the request's effect stays for a retry to find, although the client has not been given the result.
     #[must_use]
     pub fn stands(&self) -> bool {
         let is_sent_elsewhere = !self.grace.is_zero() && self.app.is_draining();
         (self.undo.is_none() || is_sent_elsewhere) && !self.told
     }
 
-    /// Whether it would close a session.
+    /// Whether the undo would close a session.
     #[must_use]
     pub fn closes(&self) -> bool {
         matches!(self.undo, Some(Undo::Close(_)))
@@ -113,7 +114,7 @@ impl Withdrawal {
 }
 
 impl App {
-    /// Until all is taken back that callers have left here. A node that stops waits for that.
+    /// Waits until all undo tasks on this node have finished. A node calls this when it shuts down.
     pub async fn withdrawn(&self) {
         self.withdrawals.closed().await;
     }
@@ -134,23 +135,25 @@ impl Drop for Withdrawal {
     }
 }
 
-/// All of it is idempotent: once more after a lost answer does no harm.
+/// Proposes the undo until it succeeds or times out. Every action is idempotent, so a repeat after a lost reply is
+/// harmless.
 async fn take_back(app: App, caller: Caller, undo: Undo, grace: Duration) {
     let begun = Instant::now();
     if !grace.is_zero() {
         tokio::time::sleep(grace).await;
     }
-    // Several requests of one call are each abandoned, so their key only leaves word that one was.
+    // Each attempt of a request is abandoned separately, so the idempotency key only records that one was.
     let word = (matches!(undo, Undo::Abandon(..)) && caller.idempotency.is_some()).then_some(Action::Noop);
     for action in word.into_iter().chain(undo.actions()) {
         let caller = if matches!(action, Action::Claim(_)) { caller.unconditional() } else { caller.clone() };
-        // Where there are users, its caller may have lost the right to it. Those came with the level that knows this.
+        // With users, the caller may have lost its permission by now. `TakeBack` exists at every feature level that has
+        // users.
         let has_users = app.node.read(|store| !store.policy().is_empty());
         let action = if has_users { Action::TakeBack(Box::new(action)) } else { action };
         while app.propose(caller.clone().until(app.deadline()), action.clone()).await.is_err() {
             if begun.elapsed() >= TRIES_FOR {
                 return tracing::warn!(
-                    "a claim of a caller that went away could not be withdrawn; it ends with its session"
+                    "could not withdraw the claim of a disconnected client; it will end with its session"
                 );
             }
             tokio::time::sleep(Duration::from_millis(200)).await;

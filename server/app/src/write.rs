@@ -1,4 +1,4 @@
-//! ② Into the log: one operation, and its outcome.
+//! The write path: proposes one operation to the Raft log and decodes its outcome.
 
 use coracle_api::Code;
 use coracle_raft::node::Circumstance;
@@ -10,11 +10,11 @@ use crate::backoff::Backoff;
 use crate::refusal::refused;
 use crate::{App, Caller, Fault};
 
-/// What the log answered.
+/// The outcome of an operation, with its revision.
 #[derive(Debug, Clone)]
 pub struct Done<T> {
     pub revision: Revision,
-    /// It had been done before, by a call with the same key.
+    /// An earlier request with the same idempotency key had already applied the operation.
     pub replayed: bool,
     pub outcome: T,
 }
@@ -25,6 +25,8 @@ impl<T> Done<T> {
         Done { revision, replayed, outcome: f(outcome) }
     }
 
+    /// Transforms the outcome with a function that can fail.
+    ///
     /// # Errors
     /// Those of `f`.
     pub fn and_then<U>(self, f: impl FnOnce(T) -> Result<U, Fault>) -> Result<Done<U>, Fault> {
@@ -34,8 +36,10 @@ impl<T> Done<T> {
 }
 
 impl Done<Outcome> {
+    /// Converts the state machine's reply.
+    ///
     /// # Errors
-    /// What the log refused.
+    /// The state machine rejected the command.
     pub fn of(reply: Reply) -> Result<Self, Fault> {
         let Reply { revision, replayed, result, .. } = reply;
         match result {
@@ -44,7 +48,7 @@ impl Done<Outcome> {
         }
     }
 
-    /// As the outcome of whatever recipe.
+    /// Decodes the outcome of any recipe.
     pub(crate) fn any_recipe(self) -> Result<Done<recipes::Outcome>, Fault> {
         self.and_then(|outcome| {
             let Outcome::Program(bytes) = &outcome else { return Err(Fault::odd(&outcome)) };
@@ -52,10 +56,10 @@ impl Done<Outcome> {
         })
     }
 
-    /// As the outcome of a recipe's operation.
+    /// Decodes the outcome of the recipe operation `V`.
     ///
     /// # Errors
-    /// It is none.
+    /// The outcome belongs to another operation.
     pub fn recipe<V: Verb>(self) -> Result<Done<V::Outcome>, Fault> {
         self.and_then(|outcome| {
             let Outcome::Program(bytes) = &outcome else { return Err(Fault::odd(&outcome)) };
@@ -66,10 +70,10 @@ impl Done<Outcome> {
 }
 
 impl App {
-    /// The one way into the log.
+    /// Proposes an action. Every write of this crate goes through here or through [`App::propose_with`].
     ///
     /// # Errors
-    /// It is not known to be there in time.
+    /// The entry is not known to be committed by the deadline.
     pub(crate) fn propose(
         &self,
         caller: Caller,
@@ -103,7 +107,7 @@ impl App {
                     decided?
                 }
             };
-            // The first request with this key may have come before the level rose.
+            // The first request with this key may have been applied before the feature level increased.
             is_former = former.is_some() && matches!(reply.result, Err(Refusal::IdempotencyKeyReused));
             if !is_former {
                 if let Some(rights) = &blind {
@@ -114,15 +118,16 @@ impl App {
         }
     }
 
-    /// Put one operation of the store into the log.
+    /// Proposes one store operation and returns its outcome.
     ///
     /// # Errors
-    /// What the log refused, or a circumstance.
+    /// The state machine rejects the operation, or the cluster is unavailable: no leader, a timeout, overload or a full
+    /// disk.
     pub async fn write(&self, caller: Caller, operation: Operation) -> Result<Done<Outcome>, Fault> {
         Done::of(self.propose(caller, Action::One(operation)).await?)
     }
 
-    /// Put one operation of a recipe into the log.
+    /// Proposes one recipe operation and returns its decoded outcome.
     ///
     /// # Errors
     /// As [`App::write`].
@@ -130,16 +135,16 @@ impl App {
         self.write(caller, operation.into().encode()).await?.recipe::<V>()
     }
 
-    /// Whether the caller's key has been used, as far as this node knows.
+    /// Whether the caller's idempotency key has been used, as far as this node knows.
     pub(crate) fn remembers(&self, caller: &Caller) -> bool {
         let key = caller.idempotency.as_ref();
         key.is_some_and(|key| self.node.read(|store| store.remembers(&caller.principal, key)))
     }
 
-    /// Wait until this node has a revision that it was told of.
+    /// Waits until this node has applied a revision that is known to be committed.
     ///
     /// # Errors
-    /// It does not get there in time: what was asked for is so all the same.
+    /// The request timeout passes first. The write has been applied by the cluster nonetheless.
     pub async fn catch_up(&self, revision: Revision) -> Result<(), Fault> {
         Ok(self.node.wait_revision(revision, self.deadline()).await?)
     }
@@ -150,26 +155,27 @@ impl From<Circumstance> for Fault {
         let fault = match &circumstance {
             Circumstance::NoLeader => Self::new(
                 Code::NoLeader,
-                "no leader is known or reachable from this node, or it has not caught up with the leader; nothing was proposed",
+                "this node has no reachable leader, or has not caught up with it; the request was not applied, so retry it on another node",
             ),
-            Circumstance::Overloaded => {
-                Self::new(Code::Overloaded, "too much is queued; nothing was proposed")
-            }
+            Circumstance::Overloaded => Self::new(
+                Code::Overloaded,
+                "too many requests are queued; this one was not applied, so retry it later",
+            ),
             Circumstance::CommitTimeout => Self::new(
                 Code::CommitTimeout,
-                "proposed, but not known to be committed in time; a retry with the same Idempotency-Key finds out",
+                "the request was proposed, but its commit was not confirmed in time; retry with the same Idempotency-Key to get the result",
             ),
             Circumstance::Lost => Self::new(
                 Code::CommitTimeout,
-                "the connection to the leader was lost after the request was sent to it; a retry with the same Idempotency-Key finds out",
+                "the connection to the leader was lost after the request was forwarded; retry with the same Idempotency-Key to get the result",
             ),
             Circumstance::Behind => Self::new(
                 Code::CommitTimeout,
-                "decided, but this node has not caught up in time to answer; a retry with the same Idempotency-Key finds out",
+                "the request was committed, but this node did not catch up in time to respond; retry with the same Idempotency-Key to get the result",
             ),
             Circumstance::Full => Self::new(
                 Code::DiskFull,
-                "the disk of the leader is full; only what frees something is taken until there is room",
+                "the leader's disk is full; only requests that free resources are accepted until it has space again",
             ),
             Circumstance::ShuttingDown => Self::new(Code::ShuttingDown, "the node is shutting down"),
             Circumstance::Stopped(reason) => {

@@ -1,4 +1,4 @@
-//! ② Roles, users and tokens: read, made, changed, removed; closing a cluster; logging in and out.
+//! Administration of roles, users and tokens, enabling authentication, and logging in and out.
 
 use coracle_api::auth::{Secret, is_misplaced};
 use coracle_api::name::fold;
@@ -16,7 +16,7 @@ use crate::refusal::too_large;
 use crate::{App, Caller, Done, Fault};
 
 pub const NAME_BYTES: usize = 255;
-/// Rules of a role, and roles of a user or token.
+/// The maximum number of rules per role and, below, of roles per user or token.
 pub const RULES: usize = 1_000;
 pub const ROLES: usize = 100;
 /// The default lifetime of a token.
@@ -24,16 +24,16 @@ pub const TOKEN_TTL: Span = Span::from_millis_saturating(90 * 86_400_000);
 /// The name of the first administrator's role and token.
 pub const ADMIN: &str = "admin";
 
-/// What is kept under a name.
+/// A role, user or token: an access-control record that is stored under a name.
 pub trait Kept: Clone + Send + Sync + 'static {
     const KIND: Kind;
 
     fn decode(value: &[u8]) -> Self;
 
-    /// The change that keeps it.
+    /// Builds the change that stores this record.
     ///
     /// # Errors
-    /// It is over a limit.
+    /// The record has too many rules or roles.
     fn change(self, name: Box<str>, precondition: Precondition) -> Result<Change, Fault>;
 }
 
@@ -69,7 +69,7 @@ impl Kept for Token {
         decoded(value)
     }
 
-    /// One that is not yet made says as `expires` for how long it is good.
+    /// In a token that is not stored yet, `expires` holds the lifetime instead of a point in time.
     fn change(self, name: Box<str>, precondition: Precondition) -> Result<Change, Fault> {
         let ttl = self.expires.map(|end| end.since(self.made));
         Ok(Change::Token(name, Self { roles: role_set(self.roles)?, ..self }, ttl, precondition))
@@ -86,15 +86,15 @@ fn at_most(limit: &str, actual: usize, max: usize) -> Result<(), Fault> {
     if actual > max { Err(too_large(limit, max as u64, Some(actual as u64))) } else { Ok(()) }
 }
 
-/// The name of a role, user or token, as it is kept.
+/// Validates the name of a role, user or token, and returns its normalized form.
 ///
 /// # Errors
-/// It is none.
+/// The name is empty, too long, `.` or `..`, contains control characters, or looks like a token.
 pub fn name(given: &str) -> Result<Box<str>, Fault> {
     if is_misplaced(given) {
         return Err(Fault::new(
             Code::InvalidArgument,
-            "a token stands where a name should: GET /v1/auth/me with it tells its name",
+            "expected a name but got an access token; to find the token's name, call GET /v1/auth/me with it",
         ));
     }
     let name = fold(given);
@@ -106,17 +106,19 @@ pub fn name(given: &str) -> Result<Box<str>, Fault> {
     }
     Err(Fault::new(
         Code::InvalidArgument,
-        format!("a role, user or token has a name of 1 to {NAME_BYTES} bytes without control characters"),
+        format!(
+            "the name of a role, user or token must be 1 to {NAME_BYTES} bytes long, without control characters, and not `.` or `..`"
+        ),
     ))
 }
 
-/// One of them, and the revision of its last change.
+/// Reads a record and the revision of its last change.
 #[must_use]
 pub fn read<T: Kept>(view: View<'_>, name: &str) -> Option<(T, Revision)> {
     view.get(&T::KIND.key(name)).map(|record| (T::decode(&record.value), record.mod_revision))
 }
 
-/// Names behind a name, at most so many.
+/// Lists up to `limit` names of a kind that sort after `after`.
 #[must_use]
 pub fn names(view: View<'_>, kind: Kind, after: Option<&str>, limit: usize) -> Vec<String> {
     let start = after.map_or_else(|| kind.key(""), |after| kind.key(after).within(&[&[0]]));
@@ -166,23 +168,23 @@ pub fn missing(app: &App, kind: Kind, name: &str, rule: &Rule) -> Result<Option<
     Ok(look(app, |_, policy| policy.configured_rights(&who, world::wall()).map(|it| it.missing(rule))))
 }
 
-/// Look at the state of this node, with the index of who is known.
+/// Reads this node's state together with its access policy.
 pub fn look<T>(app: &App, look: impl FnOnce(View<'_>, &Policy) -> T) -> T {
     app.node.read(|store| look(store.view(), store.policy()))
 }
 
-/// One of them as this node has it.
+/// Reads a record from this node's state.
 ///
 /// # Errors
-/// There is none.
+/// There is no record with that name.
 pub fn find<T: Kept>(app: &App, name: &str) -> Result<(T, Revision), Fault> {
     look(app, |view, _| read(view, name)).ok_or_else(|| denied(&Denial::Missing(T::KIND, name.into())))
 }
 
-/// Make changes, all or none. This node has them when they are answered.
+/// Applies changes atomically. This node has applied them when the call returns.
 ///
 /// # Errors
-/// One of them is denied; and what can go wrong with any change.
+/// A change is denied, or the write fails.
 pub async fn change(app: &App, caller: Caller, changes: Vec<Change>) -> Result<Done<()>, Fault> {
     propose(app, caller, changes).await?.map_err(|denial| denied(&denial))
 }
@@ -202,7 +204,7 @@ pub(super) async fn propose(
     Ok(Ok(done))
 }
 
-/// Make one of what it is now, whoever else changes it meanwhile. Answers whether it is new.
+/// Creates or updates a record by read-modify-write, retrying on concurrent changes. Returns whether it was created.
 ///
 /// # Errors
 /// Those of `edit`, and of [`change`].
@@ -230,25 +232,25 @@ pub async fn edit<T: Kept>(
     }
 }
 
-/// A new token.
+/// Generates a random access token.
 #[must_use]
 pub fn draw() -> Secret {
     Secret::token(world::random())
 }
 
-/// What is kept of a token.
+/// The hash under which a token is stored.
 #[must_use]
 pub fn digest(token: &Secret) -> Digest {
     identify::digest(token.0.as_bytes())
 }
 
-/// A token that is not yet made.
+/// Builds a token record that is not stored yet.
 #[must_use]
 pub fn token(digest: Digest, user: Option<Box<str>>, roles: Vec<Box<str>>, ttl: Option<Span>) -> Token {
     Token { expires: ttl.map(|ttl| Timestamp(ttl.as_millis())), ..Token::new(digest, user, roles) }
 }
 
-/// The changes that close a cluster with this permanent token of an administrator, whatever it had by that name.
+/// The changes that enable authentication with a permanent admin token. They replace any role or token named [`ADMIN`].
 #[must_use]
 pub fn closing(digest: Digest) -> Vec<Change> {
     let role = Role { rules: vec![Rule::everything()], ..Role::default() };
@@ -259,19 +261,20 @@ pub fn closing(digest: Digest) -> Vec<Change> {
     ]
 }
 
-/// The same by the node itself, for whoever can write to its disk. With `is_first` only where nobody has a name yet.
+/// Enables authentication on the node's own authority, for an operator who can write to its disk. With `is_first`, it
+/// does so only if the cluster has no users or tokens yet.
 ///
 /// # Errors
-/// `already_exists` if somebody has; and what can go wrong with any change.
+/// `already_exists` if `is_first` is set and there are users or tokens, or the write fails.
 pub async fn install(app: &App, digest: Digest, is_first: bool) -> Result<Done<()>, Fault> {
     let changes = is_first.then_some(Change::First).into_iter().chain(closing(digest)).collect();
     change(app, Caller::new(Principal::cluster(), Instant::now(), app.deadline()), changes).await
 }
 
-/// A token for a password, valid for `--login-ttl`.
+/// Exchanges a password for a token that is valid for `--login-ttl`.
 ///
 /// # Errors
-/// It is not the user's, too many were tried, or the log cannot be reached.
+/// The password is wrong, there were too many attempts, or the write fails.
 pub async fn login(
     app: &App,
     visitor: &Visitor,
@@ -283,7 +286,7 @@ pub async fn login(
         let (caller, stored) = proven(app, visitor, user, password).await?;
         let login = Change::Login(stored, digest(&token), Millis(app.config.login_ttl.as_millis()));
         match propose(app, caller, vec![login]).await? {
-            // It was set anew a moment ago, perhaps to the same words.
+            // The password was just set again, possibly to the same value.
             Err(Denial::Stranger) if std::mem::take(&mut may_be_behind) => {
                 app.barrier(app.deadline()).await?;
             }
@@ -292,10 +295,10 @@ pub async fn login(
     }
 }
 
-/// Give a user another password, for the one that it has. That ends its logins.
+/// Changes a user's password, given the current one. This ends the user's logins.
 ///
 /// # Errors
-/// As [`login`]; or the new one is none.
+/// Those of [`login`], or the new password is too short or too long.
 pub async fn change_password(
     app: &App,
     visitor: &Visitor,
@@ -324,10 +327,10 @@ async fn proven(
     Ok((Caller::new(who, Instant::now(), app.deadline()), password))
 }
 
-/// End the login that a pass has come by. A stranger has none.
+/// Ends the login with which the request authenticated. Returns false for an anonymous client, which has none.
 ///
 /// # Errors
-/// It has come by something else.
+/// The request authenticated with something other than a login token.
 pub async fn logout(app: &App, pass: &Pass, caller: Caller) -> Result<Done<bool>, Fault> {
     let is_login = |digest: &Digest| {
         look(app, |_, policy| {
@@ -341,7 +344,7 @@ pub async fn logout(app: &App, pass: &Pass, caller: Caller) -> Result<Done<bool>
         None => Ok(Done { revision: app.revision(), replayed: false, outcome: false }),
         _ => Err(Fault::new(
             Code::InvalidArgument,
-            "only the token of a login is logged out; one with a name is revoked by an administrator",
+            "only a login token can be logged out; ask an administrator to revoke a named token",
         )),
     }
 }

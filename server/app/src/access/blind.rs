@@ -1,14 +1,15 @@
-//! ② What a reply tells somebody who may write a key, queue or topic and not read it: the same, whatever was there.
+//! Redacts replies for a principal that may write a key, queue or topic but not read it, so that they reveal nothing
+//! about its contents.
 //!
-//! Its counts are 0, and a key that it deletes was always there. The reply of the log stays whole, for a retry by somebody
-//! who may read by then.
+//! Counts are reported as 0, and a deleted key is always reported as having existed. The stored reply is not redacted,
+//! because the client may have gained read permission by the time it retries.
 
 use coracle_recipes::{self as recipes, queue, rights, topic};
 use coracle_store::access::{Names, Rights, Verb};
 use coracle_store::etcd::{self, Keys, Step, Stepped, Transacted};
 use coracle_store::{Action, Key, Operation, Outcome, Refusal, Reply};
 
-/// The rights of somebody who [writes blindly](Rights::writes_blindly).
+/// Redacts replies for a principal with [write-only permissions](Rights::writes_blindly).
 #[derive(Clone, Copy)]
 pub(crate) struct Blind<'a>(pub &'a Rights);
 
@@ -73,7 +74,7 @@ impl Blind<'_> {
         self.misses(Names::One(key.clone()))
     }
 
-    /// Whether it sends or publishes to what may not be read.
+    /// Whether the operation sends to a queue or publishes to a topic that the principal may not read.
     fn misses_messages(self, operation: &Operation) -> bool {
         let Operation::Program(bytes) = operation else { return false };
         match recipes::Operation::decode(bytes) {

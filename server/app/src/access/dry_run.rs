@@ -28,7 +28,7 @@ const NO_CREDENTIALS: &str = "no credentials";
 const NO_PERMISSION: &str = "missing permission";
 const STILL_OPEN: &str = "stream or wait still open";
 
-/// One request in the dry run.
+/// The dry-run state of one request.
 #[derive(Debug)]
 pub struct Trial {
     who: Principal,
@@ -42,7 +42,7 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Add a trial to a new pass, if the cluster is in a dry run.
+    /// Attaches dry-run state to a new auth context, if the dry run is active.
     pub(super) fn attach(store: &Store, visitor: &Visitor, proof: &Proof, pass: &mut Pass) {
         pass.from = visitor.from;
         let policy = store.policy();
@@ -96,7 +96,7 @@ impl Trial {
         });
     }
 
-    /// Check a write as the log would.
+    /// Checks a write as the state machine would.
     pub(crate) fn check_command(&self, app: &App, command: &Command) {
         let action = match &command.action {
             Action::TakeBack(_) => return,

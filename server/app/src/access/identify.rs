@@ -1,4 +1,4 @@
-//! ② Who somebody is: by a token, by a password, or by the certificate of the connection.
+//! Authenticates a request by its access token, its password, or the client certificate of its connection.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -17,26 +17,27 @@ use super::pass::Pass;
 use super::stranger;
 use crate::{App, Fault};
 
-/// What a connection knows of who is at its other end.
+/// What a connection knows about its client: the address and the names in the client certificate.
 #[derive(Debug, Clone)]
 pub struct Visitor {
     pub from: Option<IpAddr>,
-    /// The users that its certificate names, in that order.
+    /// The users that the certificate names, in the certificate's order.
     users: Vec<Principal>,
-    /// Its certificate has a common name, which does not count.
+    /// The certificate has a common name, but common names are not accepted for authentication.
     has_idle_name: bool,
-    /// Who it is in an open cluster, if it is none of them.
+    /// The principal to use while authentication is disabled, if the client is none of `users`.
     stranger: Principal,
     /// The user whose password an etcd client sent on this connection during the dry run. It grants nothing.
     pub(super) etcd_user: OnceLock<Principal>,
 }
 
 impl Visitor {
-    /// With the alternative names and the common name of a verified certificate, and whether that one counts.
+    /// Takes the subject alternative names and the common name of a verified certificate. The common name identifies a
+    /// user only if `common_counts` is set.
     #[must_use]
     pub fn new(from: Option<IpAddr>, names: &[&str], common: Option<&str>, common_counts: bool) -> Self {
         let names = names.iter().copied().chain(common.filter(|_| common_counts));
-        // A name that is neither a host's nor an address has no kind of its own.
+        // Certificates have no name type for users, so a user name may come with the prefix `coracle:user:`.
         let user = |name: &str| Principal::user(name.strip_prefix("coracle:user:").unwrap_or(name));
         let has_idle_name = common.is_some() && !common_counts;
         Self {
@@ -52,21 +53,21 @@ impl Visitor {
         !self.users.is_empty() || self.has_idle_name
     }
 
-    /// The pass of somebody who has proven nothing.
+    /// The auth context of this client without credentials.
     #[must_use]
     pub fn pass(&self) -> Pass {
         Pass::stranger(self.stranger.clone())
     }
 }
 
-/// What a request shows. It goes before the certificate of its connection.
+/// The credentials that a request carries. They take precedence over the connection's client certificate.
 #[derive(Debug, Clone, Default)]
 pub enum Proof {
     #[default]
     Nothing,
     Token(Digest),
     Password(String, Secret),
-    /// Of no form that is known here, such as what a proxy has asked for.
+    /// An unrecognized `Authorization` value, such as one meant for a proxy.
     Other,
 }
 
@@ -77,7 +78,7 @@ pub(super) fn digest(token: &[u8]) -> Digest {
 }
 
 impl Proof {
-    /// From `Bearer TOKEN`, `Basic …`, or the bare token of etcd's clients.
+    /// Parses `Bearer TOKEN`, `Basic …`, or the bare token that etcd clients send.
     #[must_use]
     pub fn of(authorization: Option<&[u8]>) -> Self {
         let Some(text) = authorization.map(<[u8]>::trim_ascii).filter(|it| !it.is_empty()) else {
@@ -103,7 +104,8 @@ impl Proof {
 }
 
 impl App {
-    /// The pass of a visitor, if nothing has to be waited for: as nearly always, unless it shows a password.
+    /// Authenticates from this node's state without waiting, which nearly always works except for passwords. On `None`,
+    /// call [`App::authenticate`].
     #[must_use]
     pub fn recognise(&self, visitor: &Visitor, proof: &Proof) -> Option<Pass> {
         self.node.read(|store| {
@@ -113,7 +115,7 @@ impl App {
             }
             let found = named(policy, visitor, proof);
             let shows_nothing = matches!(proof, Proof::Nothing | Proof::Other) && visitor.users.is_empty();
-            // A token may be newer than what this node knows.
+            // A token may have been created more recently than this node's state.
             let is_nobody = shows_nothing || (policy.is_empty() && !matches!(proof, Proof::Token(_)));
             let pass = match found {
                 Some((who, basis)) => Pass::known(store, who, basis),
@@ -132,22 +134,25 @@ impl App {
         pass
     }
 
-    /// The pass of a visitor. An open cluster takes whoever proves nothing for a stranger.
+    /// Authenticates a request. While authentication is disabled, a client without valid credentials is anonymous.
     ///
     /// # Errors
-    /// It is not known, has tried too many passwords, or nobody could be asked.
+    /// The credentials are invalid, the client has tried too many passwords, or the leader cannot be reached.
     pub async fn identify(&self, visitor: &Visitor, proof: &Proof) -> Result<Pass, Fault> {
         if let Some(pass) = self.recognise(visitor, proof) {
             return Ok(pass);
         }
         let caught_up = match proof {
-            // Only a wrong one waits for that.
+            // Only a wrong password waits for this node to catch up.
             Proof::Password(..) if self.is_closed() => Ok(()),
             _ => self.node.unless_cut_off(self.barrier(self.deadline())).await,
         };
         let is_closed = self.is_closed();
         if !is_closed && self.gate.is_closing.load(Ordering::Relaxed) {
-            return Err(Fault::new(Code::NotReady, "the cluster has not got its first administrator yet"));
+            return Err(Fault::new(
+                Code::NotReady,
+                "the cluster has no administrator yet; retry once it has enabled authentication",
+            ));
         }
         let found = match proof {
             Proof::Password(user, password) if is_closed || self.knows(&Principal::user(user)) => {
@@ -173,7 +178,8 @@ impl App {
         }
     }
 
-    /// Who a caller wanted to be, for the audit log. A name that nobody has may be a password in the wrong field.
+    /// The principal that a client claimed to be, for the audit log. An unknown user name is not reported, because it
+    /// may be a password in the wrong field.
     #[must_use]
     pub fn claimant(&self, visitor: &Visitor, proof: &Proof) -> Principal {
         let claimed = match proof {
@@ -188,7 +194,7 @@ impl App {
     }
 }
 
-/// Whom a token or a certificate names.
+/// The principal that a token or a client certificate identifies.
 fn named(policy: &Policy, visitor: &Visitor, proof: &Proof) -> Option<(Principal, Option<Basis>)> {
     match proof {
         Proof::Token(digest) => Some((policy.bearer(digest)?.principal.clone(), Some(Basis::Token(*digest)))),
@@ -201,15 +207,20 @@ fn why_not(visitor: &Visitor, proof: &Proof) -> Fault {
     match proof {
         Proof::Token(_) => stranger("the token is unknown, has expired or was revoked"),
         Proof::Password(..) => super::password::wrong(),
-        Proof::Other => stranger("Authorization is `Bearer` with a token that begins with cor_, or `Basic`"),
+        Proof::Other => stranger(
+            "unsupported Authorization header; send `Bearer` with a token that starts with cor_, or `Basic`",
+        ),
         Proof::Nothing if !visitor.has_certificate() => {
             super::denied(&coracle_store::access::Denial::Stranger)
         }
         Proof::Nothing => {
             let names: Vec<_> = visitor.users.iter().filter_map(Principal::user_name).collect();
-            let hint =
-                if visitor.has_idle_name { "; its common name counts only with --tls-client-cn" } else { "" };
-            stranger(format!("no user has a name of the client certificate{hint} names={names:?}"))
+            let hint = if visitor.has_idle_name {
+                "; its common name is accepted only with --tls-client-cn"
+            } else {
+                ""
+            };
+            stranger(format!("no user matches a name in the client certificate{hint} names={names:?}"))
         }
     }
 }

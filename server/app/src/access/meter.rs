@@ -1,4 +1,5 @@
-//! What each principal takes of this node: requests a second, streams, waits. Counted only for those that have a limit.
+//! Enforces role limits on this node: requests per second, open streams and waits. Usage is tracked only for principals
+//! that have a limit.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,21 +13,21 @@ use super::{Pass, Want, reached};
 use crate::{App, Fault};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// So many streams of renewals has whoever may have fewer streams.
+/// A principal may open this many renewal streams even if its stream limit is lower.
 const RENEWALS: u64 = 16;
 
-/// What stays for a while.
+/// A kind of long-lived request that counts against a role limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Counted {
     Stream,
     Wait,
-    /// A stream that only renews. They are counted apart, so that no watch is in their way.
+    /// A stream that only renews sessions. These are counted separately, so that watches cannot crowd them out.
     Renewals,
 }
 
 #[derive(Default)]
 struct Meter {
-    /// When the requests so far would have been made, at the rate that is allowed.
+    /// When the requests so far would have been finished if they had arrived at exactly the allowed rate.
     paid_until: Option<Instant>,
     open: [u64; 3],
 }
@@ -37,7 +38,7 @@ pub(super) struct Meters(Arc<Mutex<All>>);
 #[derive(Default)]
 struct All {
     meters: BTreeMap<Principal, Meter>,
-    /// With so many, those that say nothing any more are forgotten.
+    /// At this size, the entries of idle principals are removed.
     crowd: usize,
 }
 
@@ -60,7 +61,7 @@ impl Meters {
     }
 }
 
-/// One of a principal's streams or waits; given back on drop.
+/// One of a principal's open streams or waits. It is released on drop.
 pub(super) struct Place(Meters, Principal, Counted);
 
 impl Drop for Place {
@@ -70,7 +71,8 @@ impl Drop for Place {
 }
 
 impl Pass {
-    /// Count the request, once. Those of one second may come at once. What `frees` something is always taken, and not counted.
+    /// Counts the request against the rate limit, at most once. A burst of one second's requests is allowed. A request
+    /// that `frees` resources is always accepted and is not counted.
     ///
     /// # Errors
     /// `rate_limited`.
@@ -93,22 +95,22 @@ impl Pass {
         })
     }
 
-    /// Count the request to close a session, unless there is one that it may close.
+    /// Counts a request to close a session, unless the session exists and the principal may close it.
     ///
     /// # Errors
-    /// `rate_limited`, or nobody could be asked.
+    /// `rate_limited`, or the leader cannot be reached.
     pub async fn count_closing(&self, app: &App, session: SessionId) -> Result<(), Fault> {
         let frees = || self.another().grant(app, Want::Session(session, Use::Close)).is_none();
         if frees() || self.count_request(app, || false).is_ok() {
             return Ok(());
         }
-        // It may have just been opened at another node.
+        // The session may have just been opened through another node.
         Box::pin(self.confirm(app)).await?;
         let frees = frees();
         self.count_request(app, || frees)
     }
 
-    /// Count the call as a stream or a wait, once, for as long as this pass lives.
+    /// Counts the request as a stream or a wait, at most once, until this context is dropped.
     ///
     /// # Errors
     /// `limit_reached`.

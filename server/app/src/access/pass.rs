@@ -1,4 +1,4 @@
-//! ② A pass: who asks, and all that the call has been allowed, so that it can be asked again.
+//! Authorizes requests, and records the permissions that each has used so that they can be checked again.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,11 +19,12 @@ use crate::{App, Caller, Fault};
 /// How long a renewal waits for the log to record a new owner. Well below the shortest TTL.
 const ADOPTION_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// See the module. Clones are the same pass.
+/// The authenticated principal of one request and the permissions that it has used so far. Waits and streams re-check
+/// these when the policy changes. Clones share state.
 #[derive(Clone)]
 pub struct Pass {
     pub principal: Principal,
-    /// `None` of a stranger in an open cluster, who may do everything until that is closed.
+    /// `None` for an anonymous client, which may do everything until authentication is enabled.
     pub(super) known: Option<Arc<Known>>,
     /// The client's address and, while the cluster is in a [dry run](super::dry_run), the request's state in it.
     pub(super) from: Option<IpAddr>,
@@ -31,33 +32,33 @@ pub struct Pass {
 }
 
 pub(super) struct Known {
-    /// The pass ends with it. `None` is the certificate of the connection.
+    /// The token or password that the context depends on. `None` for a client certificate.
     pub basis: Option<Basis>,
     granted: Mutex<Granted>,
 }
 
-/// What the policy says of a principal that is proven.
+/// The rights of an authenticated principal, cached from one version of the policy.
 #[derive(Clone)]
 pub(super) struct Footing {
     pub rights: Arc<Rights>,
-    /// When the proof ends by itself.
+    /// When the credentials expire.
     pub expires: Option<Timestamp>,
     warn_from: Option<Timestamp>,
     edition: Edition,
 }
 
 pub(super) struct Granted {
-    /// By which the wants were last judged.
+    /// The rights against which the permissions were last checked.
     pub footing: Footing,
-    /// Most calls have one, which needs no memory of its own.
+    /// Most requests use one permission, which this field stores without an allocation.
     first: Option<Want>,
     more: Vec<Want>,
     pub place: Option<Place>,
-    /// Against the rate of its principal.
+    /// The request has been counted against its principal's rate limit.
     pub is_counted: bool,
 }
 
-/// What a call asks of its pass.
+/// A permission that a request needs: a rule, or the use of a session.
 #[derive(Debug, Clone)]
 pub enum Want {
     Right(Need),
@@ -109,7 +110,7 @@ impl Footing {
 }
 
 impl Pass {
-    /// Of somebody who has proven nothing. It is good for nothing in a cluster that is closed.
+    /// The context of a client without credentials. It allows nothing once authentication is enabled.
     #[must_use]
     pub fn stranger(principal: Principal) -> Self {
         Self { principal, known: None, from: None, trial: None }
@@ -130,7 +131,7 @@ impl Pass {
         }
     }
 
-    /// Another pass of the same caller, which has been allowed nothing yet: for one of many things on one stream.
+    /// A context for the same principal with no permissions used yet, for one of several operations on a stream.
     #[must_use]
     pub fn another(&self) -> Self {
         let pass = match &self.known {
@@ -157,7 +158,7 @@ impl Pass {
         self.known.as_ref().map_or_else(Vec::new, |known| known.granted().wants().cloned().collect())
     }
 
-    /// Who asks the log by it.
+    /// Builds the [`Caller`] with which this request reads and writes.
     #[must_use]
     pub fn caller(&self, received: Instant, deadline: Instant) -> Caller {
         let mut caller = Caller::new(self.principal.clone(), received, deadline);
@@ -174,7 +175,7 @@ impl Pass {
         self.known.is_none()
     }
 
-    /// What it shows of things that have no name to ask for, as of its last check.
+    /// A filter for results that the request does not name individually, with the rights as of the last check.
     #[must_use]
     pub fn sight(&self) -> Sight {
         Sight::new(
@@ -183,10 +184,10 @@ impl Pass {
         )
     }
 
-    /// Ask for something. From now on the pass is good only as long as it is allowed that.
+    /// Authorizes a permission. From then on the context is valid only while the principal keeps that permission.
     ///
     /// # Errors
-    /// It is not allowed, or nobody could be asked.
+    /// The permission is denied, or the leader cannot be reached.
     pub async fn demand(&self, app: &App, want: impl Into<Want>) -> Result<(), Fault> {
         let Some((want, known)) = self.grant(app, want.into()).zip(self.known.as_ref()) else {
             return Ok(());
@@ -213,7 +214,8 @@ impl Pass {
         }
     }
 
-    /// The same if it is allowed by what is known here, as nearly always. Otherwise the want comes back.
+    /// Checks a permission against this node's cached policy, without contacting the leader. Returns `None` if it is
+    /// granted. Otherwise the cache may be stale: pass the returned permission to [`Self::authorize`].
     #[must_use]
     pub fn grant(&self, app: &App, want: Want) -> Option<Want> {
         if let Some(trial) = &self.trial {
@@ -222,7 +224,7 @@ impl Pass {
         let known = self.known.as_ref()?;
         let is_allowed = match &want {
             Want::Right(need) => known.granted().footing.rights.allow(need),
-            // One that is not known here may have just been opened by another.
+            // A session that is unknown here may have just been opened through another node.
             Want::Session(id, how) => app.node.read(|store| {
                 let rights = &known.granted().footing.rights;
                 let judge = store.judge(&self.principal, rights);
@@ -238,7 +240,7 @@ impl Pass {
         None
     }
 
-    /// The call keeps alive a session that it was allowed to use: the pass is good only as long as it may be renewed.
+    /// Records that the request keeps a session alive, so the context is valid only while it may renew that session.
     pub(crate) fn keeps(&self, session: SessionId) {
         if let Some(known) = &self.known {
             known.granted().add(Want::Session(session, Use::Renew));
@@ -246,12 +248,12 @@ impl Pass {
     }
 
     async fn insist(&self, app: &App, known: &Known, want: &Want) -> Result<(), Fault> {
-        // What is about to be refused frees nothing, and costs a round.
+        // A request that is about to be denied frees nothing, and it costs a round trip to the leader.
         self.count_request(app, || matches!(want, Want::Session(..)))?;
         self.confirm(app).await?;
         let rights = known.granted().footing.rights.clone();
         app.node.read(|store| {
-            // Of one that is only looked at, even that it was is its owner's business.
+            // For a read, even the fact that the session once existed is private to its owner.
             if let Want::Session(id, Use::Look) = want
                 && !rights.is_admin()
                 && store.session(*id).is_none()
@@ -264,19 +266,20 @@ impl Pass {
         })
     }
 
-    /// Whether it is still good, by all that was acknowledged anywhere before: for what is done beside the log.
+    /// Checks that the context is still valid after catching up with all acknowledged writes. Use it for operations
+    /// that do not go through the log.
     ///
     /// # Errors
-    /// It is not, or nobody could be asked.
+    /// The context is no longer valid, or the leader cannot be reached.
     pub async fn confirm(&self, app: &App) -> Result<(), Fault> {
         app.node.unless_cut_off(app.barrier(app.deadline())).await?;
         self.check(app)
     }
 
-    /// Whether it is still good, as far as this node knows.
+    /// Checks that the context is still valid according to this node's state.
     ///
     /// # Errors
-    /// Its proof has ended, or something that it was allowed is not any more.
+    /// The credentials have expired or were revoked, or a permission that the request used was removed.
     pub fn check(&self, app: &App) -> Result<(), Fault> {
         app.node.read(|store| {
             if !store.policy().is_closed() && self.known.is_none() {
@@ -286,7 +289,7 @@ impl Pass {
             let mut granted = known.granted();
             if !granted.footing.holds(store) {
                 let Some(footing) = Footing::of(store, &self.principal, known.basis.as_ref()) else {
-                    let ended = "the token, password or user of this call has expired or was taken away";
+                    let ended = "the token, password or user of this request has expired or was revoked; authenticate again";
                     return if store.policy().is_closed() { Err(stranger(ended)) } else { Ok(()) };
                 };
                 if !Arc::ptr_eq(&footing.rights, &granted.footing.rights) {
@@ -294,7 +297,7 @@ impl Pass {
                 }
                 granted.footing = footing;
             }
-            // What another does with its session was not judged by these rights.
+            // Another principal's session can change what it holds without any check against these rights.
             let is_foreign = |want: &&Want| {
                 matches!(want, Want::Session(id, _) if store.session(*id).is_some_and(|it| it.owner != self.principal))
             };
@@ -303,10 +306,10 @@ impl Pass {
         })
     }
 
-    /// Judge a transaction of etcd's that does not enter the log, once this node is where it may look.
+    /// Authorizes an etcd transaction that does not go through the log. Call it once this node is ready for the read.
     ///
     /// # Errors
-    /// A part of it is not allowed.
+    /// A part of the transaction is not permitted.
     pub fn check_etcd(&self, app: &App, transaction: &coracle_store::etcd::Transaction) -> Result<(), Fault> {
         self.check(app)?;
         if let Some(trial) = &self.trial {
@@ -338,22 +341,22 @@ impl Pass {
     }
 }
 
-/// A session that has ended, as history has it.
+/// The last state of an ended session, if it is still in the history.
 fn ended(store: &Store, id: SessionId) -> Option<Session> {
     let (_, _, event) = store.key_history(&session::key(id)).next()?;
     Session::decode(&event.previous.as_ref()?.value).ok()
 }
 
 impl App {
-    /// Whether a session has an owner, and it is not this one.
+    /// Whether a session is owned by a principal other than `who`.
     #[must_use]
     pub fn is_anothers(&self, who: &Principal, session: SessionId) -> bool {
         self.node
             .read(|store| store.session(session).is_some_and(|it| it.owner.is_known() && it.owner != *who))
     }
 
-    /// Whether somebody may renew a session by something that hangs on it: if it and the owner may hold all of that, or if
-    /// it may renew the session itself.
+    /// Whether `who` may renew a session through something attached to it. Either `who` and the owner may both hold
+    /// everything that the session holds, or `who` may renew the session directly.
     pub(crate) fn may_keep(&self, who: &Principal, session: SessionId) -> bool {
         self.node.read(|store| {
             let judge = |who| store.policy().rights(who, store.now()).map(|it| (it, store.judge(who, it)));

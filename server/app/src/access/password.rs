@@ -1,7 +1,9 @@
-//! Passwords: hashed by argon2id on the node that is asked, one at a time and away from the log.
+//! Hashes and verifies passwords with argon2id, on the node that receives the request, one at a time and outside the
+//! log.
 //!
-//! What is cheap comes first: who has failed too often is told to wait, and the right password is remembered, as a keyed
-//! hash in memory, so that those who send it with each request pay once. A name that nobody has costs as much as any.
+//! Cheap checks come first. A client with too many failures must wait. A correct password is cached in memory as a
+//! keyed hash, so clients that send it with every request pay for argon2id once. An unknown user name takes as long to
+//! check as a known one.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,15 +26,16 @@ use super::{Visitor, stranger};
 use crate::{App, Fault};
 
 pub const PASSWORD_BYTES: usize = 1_024;
-/// OWASP's choice for argon2id. Each hash says its own, so they can rise.
+/// OWASP's parameters for argon2id. Each stored hash records its own, so these can be raised.
 const KIBIBYTES: u32 = 19 * 1024;
 const PASSES: u32 = 2;
-/// Failures from one address that cost no wait: with one name, and with all. Then it doubles from a second to a minute.
+/// Failures allowed from one address without a delay: for one user name, and for all names together. After that the
+/// delay doubles from a second to a minute.
 const FREE_OF_NAME: u32 = 5;
 const FREE_OF_ADDRESS: u32 = 20;
 const LONGEST_WAIT: Duration = Duration::from_mins(1);
 const FORGOTTEN_AFTER: Duration = Duration::from_mins(15);
-/// Callers that wait for their turn.
+/// The maximum number of requests that wait to have a password hashed.
 const WAITING: usize = 256;
 
 pub(super) struct Passwords {
@@ -49,15 +52,15 @@ impl Default for Passwords {
 
 type Turn = Option<OwnedSemaphorePermit>;
 
-/// Where attempts come from, and a hash of the name that they are for; without one, all of them.
+/// The client address and a hash of the user name. Without the hash, it stands for all attempts from that address.
 type Source = (Option<IpAddr>, Option<u64>);
 
 #[derive(Default)]
 struct Memory {
     right: BTreeMap<Principal, (Password, hmac::Key, hmac::Tag)>,
-    /// How many, and when the last was.
+    /// The number of failures and the time of the last one.
     failures: BTreeMap<Source, (u32, Instant)>,
-    /// With so many, the old ones are forgotten.
+    /// At this size, old failures are removed.
     crowd: usize,
 }
 
@@ -73,7 +76,9 @@ impl Memory {
             return Ok(());
         }
         let seconds = left.as_secs() + 1;
-        let detail = format!("too many wrong passwords from this address retry_after={seconds}s");
+        let detail = format!(
+            "too many wrong passwords from this address; wait before you try again retry_after={seconds}s"
+        );
         Err(Fault::new(Code::RateLimited, detail).with("limit", "passwords").with("retry_after", seconds))
     }
 
@@ -82,7 +87,7 @@ impl Memory {
             self.failures.retain(|_, (_, last)| last.elapsed() < FORGOTTEN_AFTER);
             self.crowd = 2 * self.failures.len() + 64;
         }
-        // One is forgiven for each longest wait that has passed.
+        // One failure is forgiven for each maximum delay that has passed.
         let before = self.failures.get(&source).map_or(0, |(count, last)| {
             count.saturating_sub(
                 u32::try_from(last.elapsed().as_secs() / LONGEST_WAIT.as_secs()).unwrap_or(u32::MAX),
@@ -91,8 +96,8 @@ impl Memory {
         self.failures.insert(source, (before + 1, Instant::now()));
     }
 
-    /// Whether it is the right one, if that is known without hashing. A no counts as a failure at once: otherwise any
-    /// number could be tried while one is hashed.
+    /// Whether the password is correct, if the cache can tell without hashing. A mismatch counts as a failure
+    /// immediately. Otherwise a client could try any number of passwords while one is being hashed.
     fn recall(
         &mut self,
         source: Source,
@@ -123,7 +128,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// A machine has a whole network of IPv6.
+/// IPv6 addresses are grouped by /64, because one machine can have a whole network.
 fn source(visitor: &Visitor, user: &str) -> Source {
     let address = visitor.from.map(|address| match address {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
@@ -133,7 +138,7 @@ fn source(visitor: &Visitor, user: &str) -> Source {
 }
 
 pub(super) fn wrong() -> Fault {
-    stranger("no user has this name and password")
+    stranger("wrong user name or password")
 }
 
 impl App {
@@ -141,10 +146,10 @@ impl App {
         self.node.read(|store| store.policy().password(who))
     }
 
-    /// Whether a user has this password, for an administrator who asks.
+    /// Whether `given` is the user's password. This serves administrators and is not throttled.
     ///
     /// # Errors
-    /// It is too long to be one.
+    /// The password is longer than the limit.
     pub async fn has_password(&self, user: &str, given: &Secret) -> Result<bool, Fault> {
         let Some(stored) = self.password_of(&Principal::user(user)) else { return Ok(false) };
         self.is_hash_of(stored, given).await
@@ -155,7 +160,8 @@ impl App {
         Ok(hash(stored, given, turn).await?.0 == stored)
     }
 
-    /// The stored form of the user's password, if it is this one. It may have been changed at another node a moment ago.
+    /// Verifies a password and returns its stored hash. Before rejecting it, the node catches up, because the password
+    /// may have just been changed through another node.
     pub(super) async fn verify_newest(
         &self,
         visitor: &Visitor,
@@ -190,7 +196,10 @@ impl App {
         let _waiting = Waiting(&passwords.waiting);
         if passwords.waiting.fetch_add(1, Ordering::Relaxed) >= WAITING {
             self.rejections.count(Code::Overloaded);
-            return Err(Fault::new(Code::Overloaded, "too many passwords wait to be checked"));
+            return Err(Fault::new(
+                Code::Overloaded,
+                "too many password checks are queued on this node; retry later, or use an access token",
+            ));
         }
         let turn = passwords.turn.clone().acquire_owned().await.ok();
         let before = {
@@ -200,7 +209,7 @@ impl App {
                 match memory.recall(source, &who, stored, given) {
                     Some(true) => return stored.ok_or_else(wrong),
                     Some(false) => {}
-                    // Before it is known: a caller may leave, and the work goes on.
+                    // Count the failure in advance: the client may disconnect while the hashing continues.
                     None => memory.fail(source),
                 }
             }
@@ -210,7 +219,7 @@ impl App {
             before
         };
         let (hashed, _turn) = hash(stored.unwrap_or_else(blank), given, turn).await?;
-        // Through a second hash, so that the time of the comparison tells nothing of the first.
+        // Compare hashes of the hashes, so that the timing of the comparison reveals nothing about the stored one.
         let stored = stored.filter(|it| digest(&*it.hash) == digest(&*hashed.hash)).ok_or_else(wrong)?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &world::random::<[u8; 32]>());
         let tag = hmac::sign(&key, given.0.as_bytes());
@@ -222,10 +231,10 @@ impl App {
         Ok(stored)
     }
 
-    /// What is stored of the password that a user is given. The one that it has stays as it is, and so do its logins.
+    /// The hash to store when a user's password is set. An unchanged password keeps its hash, and so its logins.
     ///
     /// # Errors
-    /// It is too short or too long.
+    /// The password is too short or too long.
     pub async fn password_for(&self, user: &str, given: &Secret) -> Result<Password, Fault> {
         match self.password_of(&Principal::user(user)) {
             Some(stored) if given.0.len() <= PASSWORD_BYTES && self.is_hash_of(stored, given).await? => {
@@ -235,12 +244,12 @@ impl App {
         }
     }
 
-    /// What is stored of a new password.
+    /// Validates a new password and hashes it with a random salt.
     async fn hash_password(&self, user: &str, password: &Secret) -> Result<Password, Fault> {
         if !(1..=PASSWORD_BYTES).contains(&password.0.len()) {
             return Err(Fault::new(
                 Code::InvalidArgument,
-                format!("a password has 1 to {PASSWORD_BYTES} bytes"),
+                format!("a password must be 1 to {PASSWORD_BYTES} bytes long"),
             ));
         }
         let (length, min) = (password.0.chars().count(), self.config.min_password_length);
@@ -269,7 +278,8 @@ fn blank() -> Password {
     }
 }
 
-/// A password with the costs and the salt of another. The work has the turn: it goes on if its caller leaves.
+/// Hashes a password with the costs and salt of `like`. The background work owns the permit, because it continues if
+/// the client disconnects.
 async fn hash(like: Password, password: &Secret, turn: Turn) -> Result<(Password, Turn), Fault> {
     if password.0.len() > PASSWORD_BYTES {
         return Err(wrong());

@@ -1,7 +1,7 @@
-//! Rules as people write them: `VERBS FAMILY/NAMES`, such as `read,write kv/app/*`.
+//! Parses and formats permission rules: `VERBS TYPE/NAMES`, such as `read,write kv/app/*`.
 //!
-//! Names are one name, a beginning with `*` behind it, or `FIRST to END`. A space, `%`, a star that is meant as such and
-//! what is not UTF-8 are written as in a URL. What [`text`] writes, [`parse`] reads as the same rule.
+//! `NAMES` is one name, a prefix followed by `*`, or a range `FIRST to END`. A space, `%`, a literal `*` and bytes that
+//! are not UTF-8 are percent-encoded. [`parse`] reads the output of [`text`] as the same rule.
 
 use std::fmt::Write as _;
 
@@ -10,11 +10,11 @@ use coracle_recipes::{self as recipes, queue, topic};
 use coracle_store::access::{Names, Need, Privilege, Rule, Verb, Verbs};
 use coracle_store::{Family, Key};
 
-/// In `kv/a to kv/b` the second is meant as the family. Read as a key, it would allow far more.
+/// In `kv/a to kv/b` the second `kv/` is meant as the resource type. Read as part of a key, it would allow far more.
 const AGAIN: &str = "kv/";
 const AS_KEY: &str = "kv%2F";
 const VERBS: [&str; 6] = ["read", "write", "break", "purge", "configure", "admin"];
-/// Bytes of a rule.
+/// The maximum length of a rule.
 pub const RULE_BYTES: usize = 4_096;
 
 fn families() -> impl Iterator<Item = Family> {
@@ -25,11 +25,13 @@ fn families() -> impl Iterator<Item = Family> {
         .chain(others)
 }
 
+/// Parses a rule.
+///
 /// # Errors
-/// What is wrong with it, for people.
+/// A message for the user that explains what is wrong with the rule.
 pub fn parse(text: &str) -> Result<Rule, String> {
     if text.len() > RULE_BYTES {
-        return Err(format!("a rule has at most {RULE_BYTES} bytes"));
+        return Err(format!("a rule must be at most {RULE_BYTES} bytes long"));
     }
     let mut words = text.split_whitespace().peekable();
     let mut verbs = Vec::new();
@@ -51,8 +53,10 @@ pub fn parse(text: &str) -> Result<Rule, String> {
     let names = match words[..] {
         [names] if verbs != Verbs::default() => names_of(names, None)?,
         [first, "to", end] if verbs != Verbs::default() => names_of(first, Some(end))?,
-        [_, _, ..] => return Err("one rule has one pattern; a space in a name is written %20".to_owned()),
-        _ => return Err("a rule is verbs and names, such as `write locks/team-a.*`".to_owned()),
+        [_, _, ..] => {
+            return Err("a rule must have exactly one pattern; write a space in a name as %20".to_owned());
+        }
+        _ => return Err("a rule needs verbs and names, such as `write locks/team-a.*`".to_owned()),
     };
     Ok(completed(Rule { verbs, names }))
 }
@@ -88,13 +92,13 @@ fn verb(word: &str) -> Result<Verb, String> {
         Some(place) => Ok(Verb::ALL[place]),
         None if word == "watch" => Ok(Verb::Read),
         None if families().any(|it| recipes::word(it) == word) => {
-            Err(format!("all its names are written {word}/*"))
+            Err(format!("the rule has no name; to match all names, write {word}/*"))
         }
-        None => Err(format!("{word:?} is none of {}", VERBS.join(", "))),
+        None => Err(format!("unknown verb {word:?}; use one of {}", VERBS.join(", "))),
     }
 }
 
-/// With `read` where it goes without saying: only what carries values can be written blindly.
+/// Adds `read` where another verb implies it. Only resource types that carry values can be write-only.
 fn completed(rule: Rule) -> Rule {
     let is_blind =
         matches!(rule.names.first().family(), Family::KV | Family::ANY | queue::FAMILY | topic::FAMILY);
@@ -106,34 +110,35 @@ fn names_of(text: &str, end: Option<&str>) -> Result<Names, String> {
     let (word, name) = text.split_once('/').unwrap_or((text, "*"));
     let family = families().find(|it| recipes::word(*it) == word).or((word == "*").then_some(Family::ANY));
     let all = || families().map(recipes::word).collect::<Vec<_>>().join(", ");
-    let family = family.ok_or_else(|| format!("{word:?} is no family: * or one of {}", all()))?;
+    let family =
+        family.ok_or_else(|| format!("unknown resource type {word:?}; use * or one of {}", all()))?;
     let (name, is_prefix) = name.strip_suffix('*').map_or((name, false), |name| (name, true));
     if family == Family::CLUSTER && !(is_prefix && name.is_empty()) {
         return Err("the cluster has no names: write `cluster` alone".to_owned());
     }
     if family == topic::FAMILY && name.contains('>') {
-        return Err("topics are matched by how their names begin: write * for >".to_owned());
+        return Err("rules match topics by prefix: write * instead of >".to_owned());
     }
     let first = key(family, name, is_prefix)?;
     match end {
         None if is_prefix => Ok(Names::Prefix(first)),
-        None if name.is_empty() => Err(format!("all its names are written {word}/*")),
+        None if name.is_empty() => Err(format!("the rule has no name; to match all names, write {word}/*")),
         None if family == recipes::v2::FAMILY => {
-            Err(format!("a path of v2 is allowed with all below it: v2/{name}/*"))
+            Err(format!("a v2 rule must cover a path and everything below it: write v2/{name}/*"))
         }
         None if family == recipes::rights::SUBSCRIPTIONS && !first.name().contains(&b'/') => {
-            Err(format!("subscriptions are named behind their topic: subscriptions/{name}/*"))
+            Err(format!("a subscription's name must follow its topic: write subscriptions/{name}/*"))
         }
         None => Ok(Names::One(first)),
         Some(_) if is_prefix || family != Family::KV => {
-            Err("only keys have ranges: kv/FIRST to END".to_owned())
+            Err("only keys support ranges: write kv/FIRST to END".to_owned())
         }
         Some(end) if end.starts_with(AGAIN) => Err(format!(
-            "the end of a range has no {AGAIN} before it; a key that begins so is written {AS_KEY}"
+            "write the end of a range without {AGAIN}; if the key itself starts with that, write {AS_KEY}"
         )),
         Some("*") => Ok(Names::Range(first, None)),
         Some(end) => match key(family, end, false)? {
-            end if end <= first => Err("the end of the range is not behind its first key".to_owned()),
+            end if end <= first => Err("the end of the range must sort after its first key".to_owned()),
             end => Ok(Names::Range(first, Some(end))),
         },
     }
@@ -141,23 +146,25 @@ fn names_of(text: &str, end: Option<&str>) -> Result<Names, String> {
 
 fn key(family: Family, name: &str, is_prefix: bool) -> Result<Key, String> {
     if name.contains('*') {
-        return Err("* stands only at the end; a star within a name is written %2A".to_owned());
+        return Err("* is allowed only at the end; write a literal * as %2A".to_owned());
     }
     let is_escape =
         |rest: &str| rest.as_bytes().get(..2).is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit));
     if !name.split('%').skip(1).all(is_escape) {
-        return Err("% begins an escape; the sign itself is written %25".to_owned());
+        return Err("% starts an escape; write a literal % as %25".to_owned());
     }
     let bytes: Vec<u8> = percent_encoding::percent_decode_str(name).collect();
     Ok(match (family, str::from_utf8(&bytes)) {
         (Family::KV | Family::ANY, _) => Key::new(family, &bytes),
         (recipes::v2::FAMILY, Ok(path)) => Key::new(family, path.trim_start_matches('/').as_bytes()),
-        // As the door spells the names that are asked for.
+        // Normalize the name in the same way as the names in requests.
         (_, Ok(name)) => match if is_prefix { fold_prefix(name) } else { fold(name) } {
-            folded if folded.is_empty() && !name.is_empty() => return Err("the name is invisible".to_owned()),
+            folded if folded.is_empty() && !name.is_empty() => {
+                return Err("the name consists only of invisible characters".to_owned());
+            }
             folded => Key::new(family, folded.as_bytes()),
         },
-        (_, Err(_)) => return Err("only keys have names that are not UTF-8".to_owned()),
+        (_, Err(_)) => return Err("only keys can have names that are not valid UTF-8".to_owned()),
     })
 }
 
@@ -185,7 +192,7 @@ pub fn text(rule: &Rule) -> String {
     format!("{} {names}", verbs.join(","))
 }
 
-/// The rule that would allow it.
+/// Formats the rule that would grant a permission.
 #[must_use]
 pub fn need_text(need: &Need) -> String {
     let names = match &need.names {

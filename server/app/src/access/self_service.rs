@@ -1,4 +1,4 @@
-//! ② Token changes that need no administrator: rotating one's own token, and a user's tokens for itself.
+//! Token changes that need no administrator: a token rotates itself, and a user manages its own tokens.
 
 use coracle_api::{Code, Span};
 use coracle_store::Millis;
@@ -23,7 +23,7 @@ pub fn token_of(app: &App, pass: &Pass) -> Option<(String, Digest)> {
 /// Replace the secret of the request's token. Returns the token's name.
 ///
 /// # Errors
-/// The request has no token, or used a secret that was already replaced; and the errors of any change.
+/// The request has no token or used a secret that was already replaced, or the write fails.
 pub async fn rotate(
     app: &App,
     pass: &Pass,
@@ -65,7 +65,7 @@ fn user_and_label<'a>(app: &App, pass: &'a Pass, given: &'a str) -> Result<(&'a 
 /// Create a token for the calling user. Returns its name.
 ///
 /// # Errors
-/// The caller did not use a password, the name is taken, or a limit is exceeded; and the errors of any change.
+/// The caller did not use a password, the name is in use, a limit is exceeded, or the write fails.
 pub async fn issue(
     app: &App,
     pass: &Pass,
@@ -92,7 +92,7 @@ pub async fn issue(
 /// Revoke a token that the calling user created for itself.
 ///
 /// # Errors
-/// The caller did not use a password, or has no such token; and the errors of any change.
+/// The caller did not use a password or has no such token, or the write fails.
 pub async fn revoke(app: &App, pass: &Pass, caller: Caller, label: &str) -> Result<Done<()>, Fault> {
     let (_, label) = user_and_label(app, pass, label)?;
     admin::change(app, caller, vec![Change::RevokeOwn(label.into())]).await

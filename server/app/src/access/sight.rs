@@ -1,4 +1,5 @@
-//! What a caller is shown where it names nothing: among all sessions, all events, and the queues in metrics.
+//! Filters results that a request does not name individually: the list of sessions, the event stream, and the queues in
+//! metrics.
 
 use std::sync::Arc;
 
@@ -8,11 +9,11 @@ use coracle_store::{Event, Family, Key, Principal, Session, Store, View};
 
 use crate::App;
 
-/// See the module.
+/// Decides which sessions, objects and events a principal may see.
 #[derive(Clone)]
 pub struct Sight {
     who: Principal,
-    /// `None` sees everything.
+    /// `None` if the principal may see everything.
     rights: Option<Arc<Rights>>,
 }
 
@@ -25,7 +26,8 @@ impl Sight {
         Self::new(who.clone(), Some(store.policy().rights(who, store.now()).cloned().unwrap_or_default()))
     }
 
-    /// Of whoever reaches a port that asks for no name: everything in an open cluster, nothing in a closed one.
+    /// The filter for a port without authentication: it passes everything while authentication is disabled, and nothing
+    /// once it is enabled.
     #[must_use]
     pub fn of_strangers(app: &App) -> Self {
         app.node.read(|store| Self::of(store, &Principal::stranger(None)))
@@ -36,7 +38,7 @@ impl Sight {
         self.reads(|| Some(recipes::rights::object(recipes::queue::FAMILY, name)))
     }
 
-    /// Whether it may read these; they are not worked out for who sees everything.
+    /// Whether the principal may read the names. `names` is not called if it may see everything.
     pub fn reads(&self, names: impl FnOnce() -> Option<Names>) -> bool {
         self.rights
             .as_ref()

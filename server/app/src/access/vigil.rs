@@ -1,4 +1,4 @@
-//! ⑥ The watch over a pass while its call waits or streams: woken when somebody may do less, and when its token expires.
+//! Re-checks a request's permissions while it waits or streams: whenever access is reduced, and when its token expires.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -13,14 +13,14 @@ use tokio::time::Sleep;
 use super::Pass;
 use crate::{App, Fault};
 
-/// A clock may be set, so the end of a token is looked for at least so often.
+/// The wall clock can be adjusted, so token expiry is checked at least this often.
 const LONGEST_SLEEP: Duration = Duration::from_mins(1);
 
-/// See the module.
+/// Watches an [`AuthContext`] for the moment when it stops being valid.
 pub struct Vigil {
     pub app: App,
     pub pass: Pass,
-    /// `None` until the first look.
+    /// `None` until the first poll.
     changed: Option<Pin<Box<OwnedNotified>>>,
     expiry: Option<Pin<Box<Sleep>>>,
 }
@@ -31,7 +31,7 @@ impl Vigil {
         Self { app: app.clone(), pass, changed: None, expiry: None }
     }
 
-    /// Ready whenever passes of this caller have to be checked again, and the first time.
+    /// Ready on the first poll, and then whenever this principal's auth contexts need to be checked again.
     pub fn poll_due(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let is_changed = self.changed.as_mut().is_none_or(|it| it.poll_unpin(context).is_ready());
         if !is_changed && self.expiry.as_mut().is_none_or(|it| it.poll_unpin(context).is_pending()) {
@@ -53,7 +53,7 @@ impl Vigil {
         Poll::Ready(())
     }
 
-    /// Ready once the pass is good no more.
+    /// Ready with the error once the auth context is no longer valid.
     pub fn poll_lapsed(&mut self, context: &mut Context<'_>) -> Poll<Fault> {
         while self.poll_due(context).is_ready() {
             if let Err(fault) = self.pass.check(&self.app) {
@@ -63,10 +63,11 @@ impl Vigil {
         Poll::Pending
     }
 
-    /// Wait for something. If the pass lapses first it is dropped, as it is when a caller leaves.
+    /// Runs `wait` while the auth context is valid. On revocation the future is dropped, as if the client had
+    /// disconnected.
     ///
     /// # Errors
-    /// Then.
+    /// The auth context became invalid before `wait` finished.
     pub async fn during<T>(&mut self, wait: impl Future<Output = T>) -> Result<T, Fault> {
         let mut wait = pin!(wait);
         poll_fn(|context| match self.poll_lapsed(context) {

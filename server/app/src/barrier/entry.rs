@@ -1,4 +1,4 @@
-//! Entering a barrier and leaving it: a claim that is granted when all have come.
+//! Entering and leaving a barrier. An entry is a claim that is granted when all parties have arrived.
 
 use coracle_api::{Code, Span};
 use coracle_recipes::barrier::{self, Enter, Kind, Operation, Outcome, Passed, Refusal};
@@ -12,42 +12,42 @@ use crate::soon::Soon;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// The claim of one that comes. With a session it lives as long as that; without one, until its generation is over or its
-/// caller gives up.
+/// The claim of an arriving party. With a session, it lasts as long as the session. Without one, it lasts until its
+/// generation is over or the client gives up.
 pub struct Entering {
     enter: Enter,
-    /// What it was told last.
+    /// The position that was last reported for this party.
     told: Option<barrier::Place>,
 }
 
-/// How it ended for one that came.
+/// The result of entering a barrier.
 pub struct Entered {
-    /// All have come; or why they never will.
+    /// The generation that the party passed, or the error if the barrier broke.
     pub passed: Result<Passed, Fault>,
     pub session: SessionId,
 }
 
-/// A place among those who wait.
+/// A party's position among the waiters at a barrier.
 pub struct Place {
     pub barrier: Box<str>,
     pub place: barrier::Place,
 }
 
-/// One that left.
+/// The result of [`leave`].
 #[derive(Debug, Clone, Copy)]
 pub struct Left {
-    /// The one it was inside of; `None` if it had only waited, and does so no more.
+    /// The generation that the party left. `None` if it was only waiting to enter.
     pub generation: Option<u64>,
-    /// How many are still inside.
+    /// The number of parties that are still inside.
     pub inside: u64,
     pub all_are_out: bool,
 }
 
 impl Entering {
-    /// Who names no id goes by that of its session.
+    /// Builds the claim. Without an `id`, the party is identified by its session ID.
     ///
     /// # Errors
-    /// It has neither.
+    /// There is neither an ID nor a session.
     pub fn new(
         barrier: Box<str>,
         id: Option<Box<str>>,
@@ -58,19 +58,19 @@ impl Entering {
         let id = match (id, claimant(&attach)) {
             (Some(id), _) => id,
             (None, NO_SESSION) => {
-                return Err(Fault::argument("id", "required without session, ttl and hold=true"));
+                return Err(Fault::argument("id", "required unless session, ttl or hold=true is given"));
             }
             (None, session) => session.to_string().into(),
         };
         Ok(Self { enter: Enter { barrier, id, attach, wait, generation }, told: None })
     }
 
-    /// The session as asked for. A repeated call may have another: that of the first.
+    /// The session in the request. A retry may instead end up with the session of the first request.
     fn session(&self) -> SessionId {
         claimant(&self.enter.attach)
     }
 
-    /// The entry as the log knows it. A repeated call may go by another id than it would have drawn.
+    /// The entry as the state machine knows it. A retry may have the ID of the first request instead of its own.
     fn entry(&self, session: SessionId) -> barrier::Claim {
         let told = self.told.as_ref().filter(|_| session != self.session());
         let id = told.map_or(&self.enter.id, |place| &place.id).clone();
@@ -108,7 +108,7 @@ fn is_past(store: &Store, name: &str, generation: u64) -> bool {
     barrier::read(store.view(), name).is_none_or(|it| it.generation > generation)
 }
 
-/// The last to come never waits: it is told its place as if it had.
+/// The position of the last party to arrive, which never actually waits.
 fn as_if_it_had_waited(passed: &Passed) -> barrier::Place {
     let Passed { id, session, generation, index } = passed.clone();
     barrier::Place {
@@ -159,7 +159,7 @@ impl Claim for Entering {
 
     fn in_the_way(&self, refusal: recipes::Refusal) -> Option<Missed> {
         match refusal {
-            // Without a session a try is refused in the words of the log.
+            // Without a session, an attempt that does not wait reports the state machine's rejection as it is.
             _ if self.session() == NO_SESSION => None,
             recipes::Refusal::Barrier(Refusal::Waiting(waiting, _)) => Some(Missed::now(waiting, Vec::new())),
             _ => None,
@@ -181,12 +181,12 @@ impl Claim for Entering {
         entered.session
     }
 
-    /// Whoever gives up breaks the generation itself.
+    /// A party that gives up breaks the generation itself, and that must not count as a grant.
     fn holds_good(&self, entered: &Entered) -> bool {
         entered.passed.is_ok()
     }
 
-    /// A cyclic barrier keeps nothing of those who passed, and what did not come to pass has nobody inside.
+    /// A cyclic barrier stores nothing about parties that have passed, and a broken generation has no party inside.
     fn ends(&self, app: &App, entered: &Entered) -> bool {
         let is_cyclic = || {
             let it = app.node.read(|store| barrier::read(store.view(), &self.enter.barrier));
@@ -204,13 +204,14 @@ impl Claim for Entering {
     fn missed(&self, app: &App, missed: Missed) -> Fault {
         let name = &*self.enter.barrier;
         let (waiting, parties) = if let Some(place) = &self.told {
-            // Those who waited with it.
+            // Count the other waiters, without this one.
             (place.waiting.saturating_sub(1), place.parties)
         } else {
             let now = app.node.read(|store| barrier::read(store.view(), name));
             (missed.waiting, now.map_or(0, |it| it.config.parties))
         };
-        let detail = format!("not all have come barrier={name} waiting={waiting} parties={parties}");
+        let detail =
+            format!("not all parties have arrived barrier={name} waiting={waiting} parties={parties}");
         let fault = Fault::new(Code::BarrierWaiting, detail)
             .with("barrier", name)
             .with("waiting", waiting)
@@ -220,10 +221,10 @@ impl Claim for Entering {
     }
 }
 
-/// Who leaves. Who names no id goes by that of its session.
+/// Identifies the party that leaves. Without an `id`, the party is identified by its session ID.
 ///
 /// # Errors
-/// It has neither.
+/// There is neither an ID nor a session.
 pub fn leaving(
     barrier: Box<str>,
     id: Option<Box<str>>,
@@ -235,10 +236,10 @@ pub fn leaving(
     Ok(barrier::Claim { barrier, id, session, generation })
 }
 
-/// Leave a double barrier, and wait until all are out. Whoever only waits to enter waits no more.
+/// Leaves a double barrier and waits until all parties have left. A party that is still waiting to enter stops waiting.
 ///
 /// # Errors
-/// It is not at the barrier, or its session ends while it waits for the others.
+/// The party is not at the barrier, or its session ends while it waits for the others.
 pub async fn leave(
     app: &App,
     caller: Caller,
@@ -249,7 +250,7 @@ pub async fn leave(
     let end = caller.received + wait.as_duration();
     let (stake, asked) = (barrier::stake(&name, &id, session), claim.generation);
     let done = match (app.release(caller, stake, Operation::Leave(claim)).await, asked) {
-        // It is out already, and asks again whether the others are.
+        // The party has already left, and is checking again whether the others have.
         (Err(fault), Some(generation)) if fault.code == Code::ClaimEnded => {
             app.barrier(app.deadline()).await?;
             let now = app.node.read(|store| barrier::read(store.view(), &name));
@@ -268,7 +269,7 @@ pub async fn leave(
         Outcome::Left(generation, _) => generation,
         other => return Err(Fault::odd(&other)),
     };
-    // It is out, whatever becomes of the wait for the others.
+    // The party has left, however the wait for the others ends.
     app.catch_up(done.revision).await.map_err(Fault::after_entry)?;
     let (app, replayed, way_out) = (app.clone(), done.replayed, barrier::way_out(&name, &id));
     let (selection, looked_at) = (Selection::Key(way_out.clone()), way_out.clone());
@@ -278,10 +279,10 @@ pub async fn leave(
         let (now, is_gone) =
             app.node.read(|store| (barrier::read(store.view(), &name), store.get(&way_out).is_none()));
         let outcome = match now.filter(|it| it.generation == generation) {
-            // Of a barrier that is gone all are out.
+            // If the barrier no longer exists, all parties have left.
             None => left(Some(generation), 0),
             Some(_) if is_gone => {
-                // It has left all the same. Since then its session has ended, or it has entered again.
+                // The party did leave, but its session has ended since, or it has entered again.
                 let ended = session.map_or_else(|| session_expired(NO_SESSION), |session| app.over(session));
                 return Err(ended.at_revision(revision).after_entry());
             }

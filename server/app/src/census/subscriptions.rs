@@ -1,6 +1,6 @@
-//! ② The census of subscriptions: how far they lag, and what they have lost.
+//! Computes totals over all subscriptions, for metrics: their lag and their lost messages.
 //!
-//! Lag is counted message by message, so one scrape has a budget of work and not of objects.
+//! Lag is counted message by message, so a scrape has a budget of work instead of a number of objects.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,11 +28,11 @@ pub struct Subscriptions {
     pub oldest: Duration,
     /// Messages that were given up after `max_deliveries`.
     pub dead: u64,
-    /// Times that retention removed unconsumed messages, whether a consumer has been told yet or not.
+    /// Times that retention removed unconsumed messages, whether or not a consumer has been notified yet.
     pub gaps: u64,
-    /// Subscriptions with a gap that no consumer has been told of.
+    /// Subscriptions with a gap that has not been reported to a consumer.
     pub behind_retention: u64,
-    /// The lag of those with the oldest messages, by that age, the topic and the name.
+    /// The lag of the subscriptions with the oldest messages, keyed by that age, the topic and the name.
     named: BTreeMap<(Duration, Box<str>, Box<str>), u64>,
 }
 
@@ -65,7 +65,7 @@ impl Subscriptions {
 }
 
 impl Census {
-    /// `None` until all have been counted once. Ages are as of the log time `now`.
+    /// Totals over all subscriptions, with ages as of the log time `now`. `None` until the first count has finished.
     pub async fn subscriptions(&self, app: &App, now: Timestamp) -> Option<Count<Subscriptions>> {
         let mut rounds = self.subscriptions.lock().await;
         let mut spent = 0;

@@ -1,4 +1,4 @@
-//! A session's claim, followed by its keys: a watch, not a thread and not a poll.
+//! Tracks a session's claim by watching its keys, without a thread or polling.
 
 use coracle_store::{Cause, Key, Revision, Selection, SessionId, Store};
 
@@ -6,23 +6,24 @@ use super::{Claim, TurnOf};
 use crate::App;
 use crate::rest::Watches;
 
-/// See the module.
+/// A claim and the watches on its keys.
 pub struct Following<C> {
     pub claim: C,
     pub session: SessionId,
     watches: Watches,
-    /// The first key that the claim had, perhaps no more.
+    /// The claim's first key when it last had one. That key may no longer exist.
     last: Option<Key>,
 }
 
 impl<C: Claim> Following<C> {
-    /// A claim that this node knows, or will know once it has caught up: see [`Following::follow`].
+    /// Takes a claim that this node knows, or will know after catching up. Call [`ClaimWatch::refresh`] to start
+    /// watching.
     pub fn new(claim: C, session: SessionId) -> Self {
         Self { claim, session, watches: Watches::default(), last: None }
     }
 
-    /// Watch what the claim consists of by now. It may have moved between the look and the registration, so it is looked
-    /// at until both agree.
+    /// Watches the claim's current keys. They can change between the read and the registration, so this repeats until
+    /// both agree.
     pub fn follow(&mut self, app: &App) {
         loop {
             let watched = app.node.read(|store| self.claim.watched(store, self.session));
@@ -35,13 +36,13 @@ impl<C: Claim> Following<C> {
         }
     }
 
-    /// The turn as this node knows it.
+    /// The claim's status according to this node's state.
     pub fn turn(&mut self, app: &App) -> TurnOf<C> {
         let Self { claim, session, last, .. } = self;
         app.node.read(|store| claim.poll(store, *session, last.as_ref()))
     }
 
-    /// Until something happens to the claim; [`Following::follow`] it then.
+    /// Waits for a change to the claim. Call [`ClaimWatch::refresh`] afterwards.
     pub async fn changed(&self) {
         self.watches.changed().await;
     }
@@ -56,7 +57,7 @@ impl<C: Claim> Following<C> {
     }
 }
 
-/// Why a claim ended that consisted of these keys, as far as history tells, and what was said to it.
+/// Why the claim with these keys ended, as far as the history shows, and the reason that was given if it was broken.
 #[must_use]
 pub fn reason(app: &App, keys: &[Key]) -> (&'static str, Option<String>) {
     let end = app.node.read(|store| {
@@ -76,7 +77,7 @@ pub fn reason(app: &App, keys: &[Key]) -> (&'static str, Option<String>) {
     }
 }
 
-/// All that changed at one revision, where history still has it.
+/// All changes of one revision, if the history still has them.
 #[must_use]
 pub fn change_at(store: &Store, revision: Revision) -> Option<std::sync::Arc<coracle_store::Change>> {
     let before = Revision(revision.0.checked_sub(1)?);

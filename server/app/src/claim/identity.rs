@@ -1,5 +1,5 @@
-//! ② The identity of a claim and of each of its requests, as [`coracle_store::claim`] writes them down: what is taken and
-//! given back in one entry. What may have to wait is a [`super::Claim`].
+//! Identifies claims and their individual requests, which [`coracle_store::claim`] records, and acquires and releases
+//! claims that need only one log entry. Claims that may have to wait implement [`super::Claim`].
 
 use std::time::Duration;
 
@@ -14,35 +14,38 @@ use coracle_store::{
 use crate::withdrawal::{Undo, Withdrawal};
 use crate::{App, Caller, Done, Fault};
 
-/// Who sends a key or a name means to ask again when its connection breaks: so long its claim waits for that.
+/// How long a claim is kept after its connection breaks, if the client sent an idempotency key or a claim name and is
+/// therefore expected to retry.
 const RETRY_GRACE: Duration = Duration::from_secs(2);
 
-/// What a session has by a claim, each with the operation that gives it back.
+/// The resources of a claim, each with the operation that releases it.
 pub type Stakes = Vec<(Stake, recipes::Operation)>;
 
-/// A call speaks of a claim that is over.
+/// The `claim_ended` error, for a request that refers to a claim that is over.
 #[must_use]
 pub fn ended() -> Fault {
     Fault::new(
         Code::ClaimEnded,
-        "it was released, taken away or given up; a new claim needs a new name and key",
+        "the claim was released, broken or abandoned; to claim again, use a new claim name and a new Idempotency-Key",
     )
 }
 
 impl App {
-    /// Whether the log tells the claims of one session apart, as far as this node knows. It does once all members can.
+    /// Whether the state machine distinguishes the claims of one session, as far as this node knows. It does once all
+    /// members support that.
     #[must_use]
     pub fn knows_claims(&self) -> bool {
         self.node.read(Store::level) >= Level::THREE
     }
 
-    /// A new request of the caller's claim; `None` while the log knows only sessions.
+    /// Generates an identity for a new request of the caller's claim. `None` while the feature level tracks only
+    /// sessions.
     pub(crate) async fn asker(&self, caller: &Caller) -> Result<Option<Asker>, Fault> {
         let knows_claims = self.has_level(Level::THREE, caller.deadline).await?;
         Ok(knows_claims.then(|| Asker { claim: caller.claim, request: Some(world::random()) }))
     }
 
-    /// Put an operation into the log: as a step of a claim, if there is an asker.
+    /// Proposes an operation, as a step of a claim if there is a requester.
     pub(crate) async fn step(
         &self,
         caller: Caller,
@@ -59,7 +62,7 @@ impl App {
         Ok(self.propose(caller, action).await?)
     }
 
-    /// Be among the askers of what an earlier entry has made; false if that, or the claim, is over.
+    /// Adds a requester to resources that an earlier entry claimed. Returns false if they or the claim have ended.
     pub(crate) async fn join(
         &self,
         caller: &Caller,
@@ -73,15 +76,16 @@ impl App {
         if reply.result == Err(Refusal::ClaimEnded) { Ok(false) } else { Done::of(reply).map(|_| true) }
     }
 
-    /// What takes one request back if its caller goes away unanswered.
+    /// Builds the guard that abandons one request if its client disconnects before the response.
     pub(crate) fn abandonment(&self, caller: &Caller, asker: Asker, stakes: Stakes) -> Withdrawal {
         let may_retry = caller.idempotency.is_some() || caller.claim != ClaimId::UNNAMED;
         let grace = if may_retry { RETRY_GRACE } else { Duration::ZERO };
         Withdrawal::new(self, caller.taking_back(), Some(Undo::Abandon(asker, stakes))).after(grace)
     }
 
-    /// Take what has no line, such as a membership: `stake` if it is for a session that the caller has named. It is
-    /// given back unless the withdrawal is settled, once the answer waits for nothing more.
+    /// Claims something that has no wait queue, such as a group membership. `stake` is set if the caller named an
+    /// existing session. The claim is released unless the returned guard is disarmed, which must happen once the
+    /// response waits for nothing else.
     pub(crate) async fn take<V: Verb>(
         &self,
         caller: Caller,
@@ -115,26 +119,28 @@ impl App {
         Ok((done.recipe::<V>()?, withdrawal))
     }
 
-    /// Whether an earlier request with the caller's key was taken back unanswered: then its retry claims anew.
+    /// Whether an earlier request with the caller's idempotency key was undone without a response. If so, its retry
+    /// makes a new claim.
     pub(crate) async fn was_abandoned(&self, caller: &Caller) -> Result<bool, Fault> {
         self.barrier(self.deadline()).await.map_err(Fault::after_entry)?;
         Ok(self.remembers(&caller.taking_back()))
     }
 
-    /// Before a repeated answer says that a session has something: see that it still does.
+    /// Verifies that a session still holds a resource, before a replayed response says that it does.
     pub(crate) async fn still_has(&self, session: SessionId, stake: &Stake) -> Result<(), Fault> {
         self.barrier(self.deadline()).await.map_err(Fault::after_entry)?;
         if self.node.read(|store| store.has_stake(stake)) { Ok(()) } else { Err(self.over(session)) }
     }
 
-    /// What was granted to a session is over: with it, or alone.
+    /// The error for a grant that has ended, either with its session or on its own.
     pub(crate) fn over(&self, session: SessionId) -> Fault {
         let has_ended =
             session != super::NO_SESSION && self.node.read(|store| store.session(session).is_none());
         if has_ended { self.session_gone(session) } else { ended() }.at_revision(self.revision())
     }
 
-    /// Give a stake back. Who names its claim ends only that one: `None` if the session keeps the stake by another.
+    /// Releases a resource. A caller that names its claim ends only that claim. The outcome is `None` if the session
+    /// keeps the resource through another claim.
     pub(crate) async fn release<V: Verb>(
         &self,
         caller: Caller,

@@ -1,4 +1,4 @@
-//! Lines as all kinds of claims tell of them: who is where, who is in the way, and how long somebody will wait.
+//! Types and errors that all wait queues share: positions, blockers and wait options.
 
 use std::time::Duration;
 
@@ -8,52 +8,52 @@ use coracle_store::{Attach, Revision, Selection, SessionId, Store, Timestamp};
 
 use crate::Fault;
 
-/// A place in the line.
+/// A waiter's position in a wait queue, and what blocks it.
 #[derive(Debug, Clone)]
 pub struct Standing {
     pub session: SessionId,
-    /// 1 is next.
+    /// Position 1 is next.
     pub position: u64,
     pub blockers: Vec<Blocker>,
-    /// Nothing is granted before this moment.
+    /// Nothing is granted before this time.
     pub closed_until: Option<Timestamp>,
 }
 
-/// Somebody in the way of a claim.
+/// A holder or an earlier waiter that blocks a claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocker {
     pub session: SessionId,
-    /// For people; may be empty.
+    /// Free-form text for display. It may be empty.
     pub owner: Box<str>,
-    /// `None` of one who waits as well.
+    /// The fencing token, or `None` if the blocker is also waiting.
     pub token: Option<Revision>,
     pub since: Timestamp,
-    /// How long the session is good for, filled in where somebody will read it.
+    /// The session's remaining TTL. It is filled in only for responses that report it.
     pub valid_for: Option<Duration>,
     pub mode: Option<Mode>,
     pub permits: Option<u64>,
 }
 
-/// Why it was not granted.
+/// Why a claim was not granted.
 #[derive(Debug, Clone, Default)]
 pub struct Missed {
-    /// Where it stood when the wait ran out; `None` of a try.
+    /// The claim's position when the wait timed out. `None` if the request did not wait.
     pub position: Option<u64>,
-    /// How many waited, this one not counted.
+    /// The number of waiters, excluding this claim.
     pub waiting: u64,
     pub blockers: Vec<Blocker>,
-    /// Nothing is granted before this moment.
+    /// Nothing is granted before this time.
     pub closed_until: Option<Timestamp>,
 }
 
-/// What every claim may ask for: its session, and how long to wait.
+/// The options that all claim requests share: the session, and how long to wait.
 #[derive(Debug, Clone)]
 pub struct Patience {
     pub attach: Attach,
-    /// The private session and its ttl, if one is opened.
+    /// The private session and its TTL, if the request opens one.
     pub private: Option<(SessionId, Span)>,
     pub wait: Option<Span>,
-    /// The place in the line outlives the wait.
+    /// Keep the position in the wait queue after the wait times out.
     pub keep: bool,
 }
 
@@ -64,7 +64,7 @@ pub struct Renewed {
     pub valid_for: Span,
 }
 
-/// What to watch for a session's claim in a line: its key, or all of the line while there is none.
+/// What to watch for a session's claim: its key, or the whole wait queue while it has no key.
 #[must_use]
 pub fn in_line(store: &Store, prefix: Vec<u8>, session: SessionId) -> Selection {
     let own = store.view().attached_under(session, &prefix).next().cloned();
@@ -72,7 +72,7 @@ pub fn in_line(store: &Store, prefix: Vec<u8>, session: SessionId) -> Selection 
 }
 
 impl Standing {
-    /// The place in a line; `blocker` shows a holder in its way.
+    /// Converts a recipe's position. `blocker` converts each holder that blocks it.
     pub fn of<T: Terms>(place: &recipes::Place<T>, blocker: impl Fn(&recipes::Hold<T>) -> Blocker) -> Self {
         let blockers = place.blockers.iter().map(blocker).collect();
         let (session, position, closed_until) = (place.session, place.position, place.closed_until);
@@ -81,20 +81,20 @@ impl Standing {
 }
 
 impl Blocker {
-    /// The session that has it, under which token and since when.
+    /// A blocker with only a session, a fencing token and a start time. Token 0 means that it is waiting.
     #[must_use]
     pub fn new(session: SessionId, token: Revision, since: Timestamp) -> Self {
         let token = (token.0 > 0).then_some(token);
         Self { session, owner: "".into(), token, since, valid_for: None, mode: None, permits: None }
     }
 
-    /// As far as all kinds of lines know.
+    /// A blocker with the fields that all resource types have.
     pub fn of<T: Terms>(hold: &recipes::Hold<T>) -> Self {
         Self { owner: hold.owner.clone(), ..Self::new(hold.session, hold.token, hold.since) }
     }
 }
 
-/// Who is in the way, as a sentence says it.
+/// The first blocker's owner, or else its session ID, for error messages.
 #[must_use]
 pub fn held_by(blockers: &[Blocker]) -> String {
     let name = |by: &Blocker| match &*by.owner {
@@ -104,29 +104,29 @@ pub fn held_by(blockers: &[Blocker]) -> String {
     blockers.first().map(name).unwrap_or_default()
 }
 
-/// A guard whose token is of no current grant.
+/// The `fence_stale` error, for a guard whose fencing token belongs to no current hold.
 #[must_use]
 pub fn stale(current: Option<Revision>) -> Fault {
     let shown = current.map_or("none".to_owned(), |current| current.to_string());
-    let detail = format!("the token is not of a current hold current_token={shown}");
+    let detail = format!("the fencing token does not belong to a current hold current_token={shown}");
     Fault::new(Code::FenceStale, detail).with("current_token", current)
 }
 
-/// A line is full.
+/// The `too_many_waiters` error for a full wait queue.
 #[must_use]
 pub fn too_many(limit: u64) -> Fault {
-    let detail = format!("the line is as long as a line may be max={limit}");
+    let detail = format!("the wait queue is full; retry later max={limit}");
     Fault::new(Code::TooManyWaiters, detail).with("max", limit)
 }
 
 impl Missed {
-    /// A try.
+    /// The conflict of an attempt that did not wait.
     #[must_use]
     pub fn now(waiting: u64, blockers: Vec<Blocker>) -> Self {
         Self { position: None, waiting, blockers, closed_until: None }
     }
 
-    /// What all lines tell; the sentence begins with what is held, such as `lock=deploy`.
+    /// Builds the error that all wait queues use. Its message starts with `what`, such as `lock=deploy`.
     #[must_use]
     pub fn fault(self, code: Code, what: &str) -> Fault {
         let is_behind = self.blockers.first().is_some_and(|by| by.token.is_none());
@@ -135,7 +135,7 @@ impl Missed {
         self.saying(code, detail)
     }
 
-    /// The same facts under another sentence.
+    /// Builds an error with the same fields and a custom message.
     pub(crate) fn saying(self, code: Code, detail: String) -> Fault {
         let Self { position, waiting, blockers, closed_until } = self;
         let mut fault = Fault::new(code, detail).with("blockers", blockers).with("waiting", waiting);
@@ -150,17 +150,17 @@ impl Missed {
 }
 
 impl Patience {
-    /// The session that claims; that of a private one is only known once it is opened.
+    /// The claiming session. The ID of a private session is final only once it has been opened.
     #[must_use]
     pub fn session(&self) -> SessionId {
         claimant(&self.attach)
     }
 }
 
-/// Stands for the session of a claim that lives without one.
+/// The placeholder ID for a claim that has no session.
 pub const NO_SESSION: SessionId = SessionId(0);
 
-/// The session that a claim shall hang on, or [`NO_SESSION`].
+/// The session that a claim is to be attached to, or [`NO_SESSION`].
 #[must_use]
 pub fn claimant(attach: &Attach) -> SessionId {
     match attach {

@@ -1,4 +1,4 @@
-//! ② Making a claim, and how long it is good for.
+//! Submits and renews claims, and determines how long a grant is valid.
 
 use coracle_api::{Code, Effect, Span};
 use coracle_recipes::Turn;
@@ -11,7 +11,7 @@ use crate::renewals::Renewal;
 use crate::soon::Soon;
 use crate::{App, Caller, Done, Fault};
 
-/// A claim that the log knows, and the request that made it.
+/// A claim that is in the log, and the request that submitted it.
 pub struct Made<C: Claim> {
     pub claim: C,
     pub done: Done<TurnOf<C>>,
@@ -20,10 +20,10 @@ pub struct Made<C: Claim> {
 }
 
 impl App {
-    /// Make a claim, and answer when that can be done.
+    /// Submits a claim. The result is immediate unless the claim has to wait.
     ///
     /// # Errors
-    /// It is not granted, and whatever else can go wrong.
+    /// The claim is not granted, or the write fails.
     pub async fn claim<C: Claim>(
         &self,
         caller: Caller,
@@ -65,10 +65,10 @@ impl App {
         Ok(Soon::Now(Done { revision, replayed, outcome: Claimed::Granted(grant, valid) }))
     }
 
-    /// Put a claim into the log. Whoever goes away while the answer is under way leaves no ghost in the line.
+    /// Proposes a claim. If the client disconnects before the response, no orphaned waiter stays in the wait queue.
     ///
     /// # Errors
-    /// Somebody is in the way, and the claim was not to wait; or whatever else can go wrong.
+    /// The claim is blocked and was not allowed to wait, or the write fails.
     pub(crate) async fn make<C: Claim>(
         &self,
         caller: Caller,
@@ -89,7 +89,7 @@ impl App {
         Ok(Made { claim, done, session, request })
     }
 
-    /// The fault of a claim that did not get it, with the time for which those in the way are good.
+    /// Builds the error for a claim that was not granted, including the remaining TTL of each blocker.
     pub(super) async fn in_words<C: Claim>(
         &self,
         claim: &C,
@@ -98,16 +98,17 @@ impl App {
     ) -> Fault {
         self.fill_in_validity(&mut missed.blockers).await;
         if missed.closed_until.is_some() {
-            // The claim looks up here why it is closed, and can do without.
+            // The error explains from this node's state why nothing is granted, but can be built without that.
             let _ = Box::pin(self.catch_up(revision)).await;
         }
         claim.missed(self, missed).at_revision(revision)
     }
 
-    /// Renew a session, if it has what it says: `token` finds that of its hold, `otherwise` says that it has none.
+    /// Renews a session if it has a certain hold. `token` reads the hold's fencing token, and `otherwise` is the error
+    /// message if there is no such hold.
     ///
     /// # Errors
-    /// It has not, or has another one than `expected`; or the session has ended.
+    /// The session has no hold, its token differs from `expected`, or the session has ended.
     pub async fn renew_hold(
         &self,
         caller: &Caller,
@@ -134,7 +135,7 @@ impl App {
         Ok(Done { revision, replayed: false, outcome })
     }
 
-    /// How long the session is good for of what was granted at once.
+    /// The remaining TTL of the session of a claim that was granted immediately.
     pub async fn first_validity(
         &self,
         private: Option<(SessionId, Span)>,
@@ -146,7 +147,7 @@ impl App {
                 self.renewals.note(session, received, ttl.as_duration());
                 ttl
             }
-            // An earlier request opened it, and it may have ended since: what was noted here says nothing.
+            // An earlier request opened the session and it may have ended since, so the local record is unreliable.
             Some(_) => {
                 self.renewals.forget(session);
                 self.valid_for(session).await
@@ -155,7 +156,7 @@ impl App {
         }
     }
 
-    /// Fill in how long the sessions in the way are good for.
+    /// Fills in the remaining TTL of each blocker's session.
     pub async fn fill_in_validity(&self, blockers: &mut [Blocker]) {
         let sessions: Vec<_> = blockers.iter().map(|blocker| blocker.session).collect();
         for (blocker, left) in blockers.iter_mut().zip(self.validity(&sessions).await) {

@@ -1,4 +1,4 @@
-//! ② One request of a claim: the entries that it makes, and what takes them back if nobody is there to be answered.
+//! Proposes the log entries of one claim request, and undoes them if the client disconnects before the response.
 
 use std::time::Duration;
 
@@ -10,26 +10,26 @@ use crate::hand_out::{GiveBack, HandedOut};
 use crate::withdrawal::{Undo, Withdrawal};
 use crate::{App, Caller, Done, Fault};
 
-/// See the module.
+/// The state of one request for a claim.
 pub struct Request {
     pub caller: Caller,
-    /// As the log knows it; `None` where no other request can mean the same.
+    /// The request's identity in the log. `None` if no other request can refer to the same claim.
     asker: Option<Asker>,
-    /// The one that it names, or opens.
+    /// The session that the request names or opens.
     session: SessionId,
     is_private: bool,
-    /// How many entries it has asked by.
+    /// The number of entries proposed so far.
     entries: u64,
-    /// How long it had been here when it asked last.
+    /// The time between the request's arrival and its latest proposal.
     pub waited: Duration,
-    /// Armed until the caller is answered, or as long as the claim may be in the line after an error.
+    /// Armed until the client gets a response, or as long as the claim may still be queued after an error.
     pub withdrawal: Withdrawal,
 }
 
 type Asked<C> = Result<Done<TurnOf<C>>, Fault>;
 
 impl Request {
-    /// A request that has not asked yet.
+    /// Creates a request that has not proposed anything yet.
     pub async fn new<C: Claim>(
         app: &App,
         caller: Caller,
@@ -37,7 +37,7 @@ impl Request {
         claim: &C,
     ) -> Result<Self, Fault> {
         let (session, is_private) = (patience.session(), patience.private.is_some());
-        // Nobody else can learn the id of its session.
+        // No other request can learn the ID of this private session.
         let is_alone = is_private && caller.idempotency.is_none();
         let stakes = if is_alone { Vec::new() } else { claim.stakes(session) };
         let asker = if stakes.is_empty() { None } else { app.asker(&caller).await? };
@@ -45,7 +45,7 @@ impl Request {
         let by = |undo| Withdrawal::new(app, caller.unconditional(), undo);
         let withdrawal = match asker {
             _ if C::IS_HANDED || patience.keep || Flaw::GhostInLine.is_on() => by(None),
-            // With a key the retry finds the session again, or it runs out.
+            // With an idempotency key, the session stays for a retry to find, or else expires.
             _ if is_private => by(is_alone.then_some(Undo::Close(session))),
             Some(asker) => app.abandonment(&caller, asker, stakes),
             None => by(Some(Undo::Program(claim.withdrawal(session).into()))),
@@ -53,7 +53,8 @@ impl Request {
         Ok(Self { caller, asker, session, is_private, entries: 0, waited: Duration::ZERO, withdrawal })
     }
 
-    /// Make the claim, or ask how it stands. The answer is true now, also if it is the one to an earlier request.
+    /// Proposes the claim, or queries its status if it exists. The result is current even if the reply is a replay of
+    /// an earlier request's.
     pub async fn ask<C: Claim>(&mut self, app: &App, claim: &mut C) -> Asked<C> {
         loop {
             let caller = self.next_entry::<C>(app);
@@ -73,7 +74,7 @@ impl Request {
             return self.caller.clone();
         }
         self.waited = self.caller.received.elapsed();
-        // A retry goes through the same entries, and finds what this request got.
+        // A retry goes through the same derived keys, and so finds what this request got.
         let mut caller = self.caller.part(self.entries - 1);
         if C::IS_HANDED {
             caller.guards.clear();
@@ -81,7 +82,7 @@ impl Request {
         caller.until(app.deadline())
     }
 
-    /// One entry of a claim that is handed something; `None`: ask again.
+    /// Proposes one entry of a delivery. `None` means that the caller must propose again.
     async fn be_handed<C: Claim>(
         &mut self,
         app: &App,
@@ -118,7 +119,7 @@ impl Request {
         Ok(Some(done))
     }
 
-    /// One entry of a claim that is granted or stands in line; `None`: ask again.
+    /// Proposes one entry of a claim that is granted or queued. `None` means that the caller must propose again.
     async fn stand<C: Claim>(
         &mut self,
         app: &App,
@@ -147,7 +148,8 @@ impl Request {
         if done.replayed { Box::pin(self.take_up(app, claim, done)).await } else { Ok(Some(done)) }
     }
 
-    /// An earlier request with this key was answered so: from now on this one wants it too, if it is still there.
+    /// Handles the replayed reply of an earlier request with the same idempotency key: this request joins that claim,
+    /// if it still exists.
     async fn take_up<C: Claim>(
         &self,
         app: &App,
@@ -168,7 +170,7 @@ impl Request {
                     };
                 }
             }
-            // What has become of the place the wait finds out.
+            // The wait loop finds out what has happened to the position since.
             Turn::Waiting(place) => {
                 let session = claim.standing(place).session;
                 let now = app.node.read(|store| claim.poll(store, session, None));
@@ -186,7 +188,7 @@ impl Request {
         app.join(&self.caller, asker, self.stakes(claim, session)).await.map_err(Fault::after_entry)
     }
 
-    /// Whether what the session has is this request's as well. If it is only that of others, they may give it back.
+    /// Whether this request is a requester of what the session has. If only other requests are, they may release it.
     pub fn has_a_share<C: Claim>(&self, app: &App, claim: &C) -> bool {
         let Some(asker) = self.asker.filter(|_| !self.is_private) else { return true };
         let counts = |other: &Asker| *other == asker || *other == Asker { request: None, ..asker };
@@ -195,14 +197,15 @@ impl Request {
         app.node.read(|store| stakes.iter().all(|stake| is_among(store.askers(stake))))
     }
 
-    /// Leave the line. True if the place was left to others that want it: then no grant of it is this request's.
+    /// Leaves the wait queue. The flag is true if the position stays for other requesters, in which case a later grant
+    /// does not belong to this request.
     pub async fn withdraw<C: Claim>(
         &self,
         app: &App,
         claim: &C,
         session: SessionId,
     ) -> Result<(Revision, bool), Fault> {
-        // What a retry has taken over of a claim that is handed something stays: see `hand_out`.
+        // A delivery that a retry has taken over must not be undone. See `App::deliver`.
         let caller = if C::IS_HANDED { self.withdrawal.caller.clone() } else { self.caller.unconditional() };
         let operation = if C::IS_HANDED && self.withdrawal.closes() {
             Operation::CloseSession(session)

@@ -1,4 +1,4 @@
-//! ② A claim in its line whose caller waits: the one loop of look, wait, and undo.
+//! The wait loop of a queued claim: read its status, sleep until its keys change, and undo it on timeout or error.
 
 use coracle_api::{Effect, Span};
 use coracle_recipes::Turn;
@@ -14,44 +14,45 @@ use crate::soon::Soon;
 use crate::write::Done;
 use crate::{Admitted, App, Fault};
 
-/// See the module. Thousands of these are there at once: what is rarely needed is boxed where it is called.
+/// A queued claim whose client is waiting. Thousands exist at once, so rarely used futures are boxed at their call
+/// sites.
 pub struct Waiting<C: Claim> {
     pub app: App,
     pub following: Following<C>,
-    /// Of the private session.
+    /// Renews the private session, if there is one.
     pub renewal: Option<Renewal>,
     pub request: Request,
-    /// Until when to wait.
+    /// When the wait times out.
     pub end: Instant,
     pub keep: bool,
     pub replayed: bool,
-    /// Among those who wait on this node.
+    /// This waiter's slot under the node's limit of waiters.
     pub place: Option<Admitted>,
 }
 
 type Answer<C> = Result<Done<Claimed<C>>, Fault>;
 
 impl<C: Claim> Waiting<C> {
-    /// Answer later, if this node has a place for one more that waits.
+    /// Starts waiting, if this node can admit another waiter.
     ///
     /// # Errors
-    /// It has none, and the claim is not in the line any more; or it does not learn of the claim in time.
+    /// The node has too many waiters, in which case the claim is withdrawn, or it does not apply the claim in time.
     pub async fn begin(mut self, revision: Revision) -> Result<Soon<Done<Claimed<C>>>, Fault> {
         self.app.catch_up(revision).await?;
         if !Flaw::GrantWithoutWaking.is_on() {
             self.following.follow(&self.app);
         }
-        // Only now: what is granted at once needs no place.
+        // Admit the waiter only now, because an immediate grant needs no slot.
         match self.app.park() {
             Ok(place) => self.place = Some(place),
-            // Only this node has no room. The place in the line is replicated: it stays, and may be older than this call.
+            // Only this node is full. The position is replicated and may predate this request, so it stays.
             Err(_) if self.keep => return self.time_is_up().await.map(Soon::Now),
             Err(full) => return self.give_up(full).await.map(Soon::Now),
         }
         Ok(Soon::Later(Box::pin(self.answer())))
     }
 
-    /// Wait for the turn or the end.
+    /// Waits for the grant or the timeout, and builds the result.
     async fn answer(mut self) -> Answer<C> {
         let turn = self.wait().await;
         match Box::pin(self.answered(turn)).await {
@@ -60,12 +61,13 @@ impl<C: Claim> Waiting<C> {
         }
     }
 
-    /// How the claim stands for this request.
+    /// The claim's status from this request's point of view.
     fn turn(&mut self) -> TurnOf<C> {
         match self.following.turn(&self.app) {
             Turn::Granted(_) if !self.request.has_a_share(&self.app, &self.following.claim) => Turn::Gone,
             turn if !self.following.claim.fits(&turn) => Turn::Gone,
-            // It may have been granted and taken back before this retry came: a double barrier remembers who is out.
+            // The grant may have been undone before this retry arrived: a double barrier remembers the parties that
+            // left.
             Turn::Granted(mut grant) if self.replayed && !self.following.claim.ends(&self.app, &grant) => {
                 let has_it = self.app.node.read(|store| self.following.claim.still_has(store, &mut grant));
                 if has_it { Turn::Granted(grant) } else { Turn::Gone }
@@ -74,9 +76,9 @@ impl<C: Claim> Waiting<C> {
         }
     }
 
-    /// Wait until it is no longer somebody else's turn; `Ok(None)` at the end of the time.
+    /// Waits until the claim is granted or gone. Returns `Ok(None)` on timeout.
     async fn wait(&mut self) -> Result<Option<TurnOf<C>>, Fault> {
-        // It may have changed since the log answered.
+        // The status may have changed since the log replied.
         let mut turn = self.turn();
         loop {
             match turn {
@@ -125,7 +127,7 @@ impl<C: Claim> Waiting<C> {
         }
     }
 
-    /// The turn came while waiting.
+    /// Completes a claim that was granted during the wait.
     async fn granted(&mut self, grant: C::Grant) -> Answer<C> {
         let revision = self.app.revision();
         self.request.waited = self.request.caller.received.elapsed();
@@ -137,7 +139,7 @@ impl<C: Claim> Waiting<C> {
         let valid_for = match &mut self.renewal {
             _ if self.following.claim.ends(&self.app, &grant) => Span::ZERO,
             Some(renewal) => match renewal.renew(&self.app).await {
-                // What was handed to it may be in flight until the session is surely over.
+                // The delivered messages may stay in flight until the session has definitely ended.
                 Renewed::Lost(_) if C::IS_HANDED => {
                     return Err(session_expired(holder).after_entry());
                 }
@@ -149,20 +151,21 @@ impl<C: Claim> Waiting<C> {
         Ok(self.said(revision, Claimed::Granted(grant, Valid { waited: self.request.waited, valid_for })))
     }
 
-    /// Every good answer ends here: what it says is never taken back.
+    /// Builds every successful result, and disarms the undo guard so that the result is never undone.
     fn said(&mut self, revision: Revision, outcome: Claimed<C>) -> Done<Claimed<C>> {
         self.request.withdrawal.settle();
         Done { revision, replayed: self.replayed, outcome }
     }
 
-    /// Somebody took the claim back: a later request that timed out, or the session itself. As long as the session
-    /// lives the call stands in line again; answers if it is granted at once. A claim that is handed something is out of
-    /// the line because of that, and takes it here.
+    /// Queues the claim again after it was withdrawn by a later request that timed out, or by the session itself. This
+    /// needs a live session. Returns the result if the claim is granted immediately.
+    ///
+    /// A delivery leaves the wait queue when something is assigned to it, and collects that here.
     async fn stand_again(&mut self) -> Result<Option<Done<Claimed<C>>>, Fault> {
         let session = self.following.session;
         let is_alive = self.app.node.read(|store| store.session(session).is_some());
         let may_go_on = if C::IS_HANDED {
-            // A private session goes with its last place. A retry is handed what the call before was.
+            // A private session ends with its last position. A retry receives what the earlier request was delivered.
             self.replayed || self.renewal.is_some()
         } else {
             self.replayed && self.renewal.is_some()
@@ -194,7 +197,7 @@ impl<C: Claim> Waiting<C> {
         Ok(None)
     }
 
-    /// The claim is gone with its session; or it was taken back, and has missed it.
+    /// The error for a claim that ended with its session, or was withdrawn without being granted.
     fn ended(&mut self) -> Fault {
         let Following { claim, session, .. } = &self.following;
         if *session != NO_SESSION && self.app.node.read(|store| store.session(*session).is_none()) {
@@ -204,13 +207,13 @@ impl<C: Claim> Waiting<C> {
         claim.missed(&self.app, Missed::default()).at_revision(self.app.revision())
     }
 
-    /// The wait is over and it is still somebody else's turn.
+    /// Handles the timeout of a claim that is still queued.
     async fn time_is_up(&mut self) -> Answer<C> {
         if let Some(nothing) = self.following.claim.nothing() {
             let (revision, _) = self.leave().await?;
             return Ok(self.said(revision, Claimed::Granted(nothing, Valid::default())));
         }
-        // Another claim of the session may have made the place anew; or this node has not applied the asking yet.
+        // Another claim of the session may have recreated the position, or this node has not applied the request yet.
         let is_foreign = |it: &Self| it.keep && !it.request.has_a_share(&it.app, &it.following.claim);
         if is_foreign(self) {
             self.app.barrier(self.app.deadline()).await.map_err(Fault::after_entry)?;
@@ -222,7 +225,7 @@ impl<C: Claim> Waiting<C> {
                 return Err(super::ended().at_revision(revision));
             }
             Turn::Waiting(place) => place,
-            // It came in the last moment.
+            // The grant arrived at the last moment.
             Turn::Granted(grant) => return self.granted(grant).await,
             Turn::Gone => return Err(self.ended()),
         };
@@ -247,7 +250,7 @@ impl<C: Claim> Waiting<C> {
             return self.granted(grant).await;
         }
         if self.has_lost_its_session(revision) {
-            // Its turn may have come before that, and a barrier has then counted it.
+            // The claim may have been granted before the session ended, and a barrier has then counted the party.
             return Err(session_expired(self.following.session));
         }
         let missed = Missed {
@@ -259,18 +262,19 @@ impl<C: Claim> Waiting<C> {
         Err(self.app.in_words(&self.following.claim, missed, revision).await)
     }
 
-    /// Whether the session has expired or was closed. A private one also ends by leaving the line, which is no loss.
+    /// Whether the session expired or was closed. A private session also ends by leaving the wait queue, which does not
+    /// count.
     fn has_lost_its_session(&self, left_at: Revision) -> bool {
         let id = self.following.session;
         self.app.node.read(|store| match store.key_history(&session::key(id)).next() {
             _ if id == NO_SESSION || store.session(id).is_some() => false,
             Some((_, _, end)) => matches!(end.cause, Cause::SessionExpired | Cause::SessionClosed),
-            // History has forgotten the end. If it knows of the leaving, the end came first.
+            // The session's end is compacted. If the withdrawal is still in the history, the session ended first.
             None => change_at(store, left_at).is_some(),
         })
     }
 
-    /// An error is true of the claim, too: nothing is left of it, or it says that something may be.
+    /// Makes the error match the claim's state: either the claim is withdrawn, or the error's effect is `unknown`.
     async fn failed(&mut self, fault: Fault) -> Answer<C> {
         if self.request.withdrawal.is_settled() || fault.effect == Effect::Unknown {
             return Err(fault);
@@ -286,12 +290,12 @@ impl<C: Claim> Waiting<C> {
             Ok((_, None)) if self.following.claim.has_effect() => Err(fault.after_entry()),
             Ok((_, None)) => Err(fault),
             Ok((_, Some(grant))) => self.granted(grant).await,
-            // The withdrawal goes on trying.
+            // The undo guard keeps trying in the background.
             Err(_) => Err(fault.after_entry()),
         }
     }
 
-    /// Leave the line for good; the grant, if that came first.
+    /// Leaves the wait queue permanently. Returns the grant if that came first.
     async fn leave(&mut self) -> Result<(Revision, Option<C::Grant>), Fault> {
         let Following { claim, session, .. } = &self.following;
         let (revision, is_left_to_others) = self.request.withdraw(&self.app, claim, *session).await?;

@@ -1,7 +1,8 @@
-//! ② All that etcd can hold of the state, as of one revision: the keys, the leases, and the sessions that keys hang on.
+//! Collects everything that an etcd snapshot can hold, as of one revision: keys, leases, and the sessions that keys are
+//! attached to.
 //!
-//! It is taken a slice at a time and shares its records with the state. Leases are in no history, so they are taken first,
-//! and brought up to date under the hold of the lock in which the revision is chosen.
+//! The dump is read in batches and shares its records with the state. Leases have no history, so they are read first,
+//! and then updated under the same acquisition of the state lock that chooses the revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,24 +16,26 @@ use super::{kv, settle_if_led};
 use crate::rest::Leave;
 use crate::{App, Caller, Fault};
 
-/// Sessions looked at under one hold of the state's lock.
+/// The number of sessions read per acquisition of the state lock.
 const SLICE: usize = 2_000;
-/// A compaction can overtake an attempt.
+/// An attempt fails if its revision is compacted before it finishes.
 const ATTEMPTS: usize = 5;
 
-/// See the module.
+/// The keys and lease TTLs at one revision.
 pub struct Dump {
     pub revision: Revision,
     pub keys: Vec<(Key, Arc<Record>)>,
-    /// What that revision has done, if the history has it.
+    /// The changes of that revision, if the history has them.
     pub change: Option<Arc<Change>>,
     pub ttls: BTreeMap<SessionId, Millis>,
 }
 
-/// A dump with all that was acknowledged before, or without a majority all that this node has; and its place among the backups of this node.
+/// Takes a dump of all acknowledged writes or, without a majority, of this node's state. Also returns the backup slot
+/// that it occupies.
 ///
 /// # Errors
-/// This node does not get to where it may look, or has no place for another.
+/// This node is shutting down, cannot prepare the read or is serving too many backups, or every attempt was overtaken
+/// by compaction.
 pub async fn take(app: &App, caller: &Caller) -> Result<(Dump, OwnedSemaphorePermit), Fault> {
     if app.is_draining() {
         return Err(Leave::Draining.into());
@@ -44,7 +47,10 @@ pub async fn take(app: &App, caller: &Caller) -> Result<(Dump, OwnedSemaphorePer
             return Ok((dump, place));
         }
     }
-    Err(Fault::new(Code::Compacted, "the history was compacted each time while a snapshot was taken"))
+    Err(Fault::new(
+        Code::Compacted,
+        "the history was compacted during every attempt to take the snapshot; retry, or keep more history",
+    ))
 }
 
 async fn attempt(app: &App) -> Option<Dump> {
@@ -76,7 +82,7 @@ async fn attempt(app: &App) -> Option<Dump> {
     Some(Dump { revision, keys, change, ttls })
 }
 
-/// Each as it is when its turn comes.
+/// Reads the TTLs of all leases in batches, so not as of a single revision.
 async fn leases(app: &App) -> BTreeMap<SessionId, Millis> {
     let (mut ttls, mut last) = (BTreeMap::new(), None);
     loop {
@@ -92,7 +98,7 @@ async fn leases(app: &App) -> BTreeMap<SessionId, Millis> {
     }
 }
 
-/// If it lives, and is no other kind of session.
+/// The ID and TTL of a session, if it is alive and is a lease.
 fn lease(store: &Store, id: SessionId) -> Option<(SessionId, Millis)> {
     store.get(&session::key(id)).filter(|row| coracle_store::etcd::is_lease(row))?;
     Some((id, store.session(id)?.ttl))

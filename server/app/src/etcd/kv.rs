@@ -1,4 +1,4 @@
-//! ② Keys as etcd reads and writes them, and how far back.
+//! The operations of etcd's KV service: ranges, transactions, compaction and hashing.
 
 mod reading;
 
@@ -16,13 +16,13 @@ use crate::refusal::{refused, too_large};
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// Keys looked at under one hold of the state's lock.
+/// The number of keys scanned per acquisition of the state lock.
 const SLICE: usize = 2_000;
 
-/// Read a range. Answers the newest revision, whichever is read.
+/// Reads a range. Also returns the newest revision, whichever revision was read.
 ///
 /// # Errors
-/// The revision is compacted or not there yet, or nobody could be asked in time.
+/// The revision is compacted or in the future, or the leader cannot be reached in time.
 pub async fn range(
     app: &App,
     caller: &Caller,
@@ -51,14 +51,15 @@ async fn same_state_later(app: &App, keys: &Keys, at: Revision) -> Revision {
     }
 }
 
-/// The same by what this node has.
+/// Reads a range from this node's state as it is.
 pub(super) async fn find(app: &App, query: &Query) -> Result<(Found, Revision), Fault> {
     let mut deadline = None;
     loop {
         let mut gathering = Gathering::new(query);
         match scan(app, &query.keys, query.at, |key, record| gathering.take(key, record)).await {
             Ok(newest) => return Ok((gathering.finish(), newest)),
-            // What was the present at the first slice is compacted: whoever names no revision is owed an answer.
+            // The revision of the first batch was compacted. A query without a revision must not fail for that, so
+            // retry.
             Err(_) if query.at.is_none() => in_time(*deadline.get_or_insert_with(|| app.deadline()))?,
             Err(fault) => return Err(fault),
         }
@@ -69,13 +70,13 @@ fn in_time(deadline: Instant) -> Result<(), Fault> {
     if Instant::now() < deadline {
         return Ok(());
     }
-    Err(Fault::new(Code::CommitTimeout, "the keys could not be read in time"))
+    Err(Fault::new(Code::CommitTimeout, "the keys could not be read before the request timed out"))
 }
 
-/// Go through keys as they are or were, all of one revision. Answers the newest one at the beginning.
+/// Visits keys as of one revision: `at`, or else the current one. Returns the newest revision at the start of the scan.
 ///
 /// # Errors
-/// The revision is compacted or not there yet.
+/// The revision is compacted or in the future.
 pub async fn scan(
     app: &App,
     keys: &Keys,
@@ -100,10 +101,10 @@ pub async fn scan(
     Ok(newest)
 }
 
-/// Do a transaction. One without writes is a read, and no entry.
+/// Runs a transaction. One without writes is served as a read, without a log entry.
 ///
 /// # Errors
-/// A step is refused: then none has happened. And what can go wrong with any change.
+/// A step is rejected, in which case no step is applied, or the write fails.
 pub async fn transact(
     app: &App,
     caller: Caller,
@@ -124,10 +125,10 @@ pub async fn transact(
     }
 }
 
-/// Do a transaction that has no writes.
+/// Runs a read-only transaction.
 ///
 /// # Errors
-/// A step is refused, or nobody could be asked in time.
+/// A step is rejected, or the leader cannot be reached in time.
 pub async fn read(
     app: &App,
     caller: &Caller,
@@ -138,56 +139,56 @@ pub async fn read(
     Box::pin(reading::read(app, transaction, caller.deadline)).await
 }
 
-/// Let go of all before a revision. Answers the newest one.
+/// Compacts the history before `floor`. Returns the newest revision.
 ///
 /// # Errors
-/// It is compacted or not there yet, and what can go wrong with any change.
+/// The revision is already compacted or in the future, or the write fails.
 pub async fn compact(app: &App, caller: Caller, floor: Revision) -> Result<Revision, Fault> {
     let deadline = caller.deadline;
     let revision = ask(app, caller, Ask::Compact(floor)).await?.revision;
-    // It has no revision to wait for.
+    // A compaction creates no revision to wait for.
     app.barrier(deadline).await.map_err(Fault::after_entry)?;
     Ok(revision)
 }
 
-/// What a client has compacted to, or 0.
+/// The revision up to which a client has compacted, or 0.
 #[must_use]
 pub fn floor(app: &App) -> Revision {
     app.node.read(Store::floor)
 }
 
-/// Raise the revision to at least this one. Answers what it is.
+/// Raises the revision to at least `to`. Returns the resulting revision.
 ///
 /// # Errors
-/// It is too far, and what can go wrong with any change.
+/// `to` is too high, or the write fails.
 pub async fn leap(app: &App, caller: Caller, to: Revision) -> Result<Revision, Fault> {
     Ok(ask(app, caller, Ask::Leap(to)).await?.revision)
 }
 
-/// Whether [`leap`] would go so far now. Answers the revision as it is.
+/// Checks whether [`bump_revision`] would accept `to` now. Returns the current revision.
 ///
 /// # Errors
-/// It is too far, or not all members can leap.
+/// `to` is too high, or not all members support the operation.
 pub async fn try_leap(app: &App, caller: &Caller, to: Revision) -> Result<Revision, Fault> {
     ready(app, caller).await?;
     let most = farthest(app.node.figures().now);
     if to > most { Err(too_large("revision", most.0, Some(to.0))) } else { Ok(revision(app)) }
 }
 
-/// The keys at a revision as one number, the same on all nodes.
+/// A hash of all keys at a revision. It is the same on all nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hashed {
     pub hash: u64,
     pub at: Revision,
-    /// What a client has compacted to, or 0.
+    /// The revision up to which a client has compacted, or 0.
     pub floor: Revision,
     pub newest: Revision,
 }
 
-/// Hash the keys as this node has them.
+/// Hashes the keys in this node's state.
 ///
 /// # Errors
-/// The revision is compacted or not there yet.
+/// The revision is compacted or in the future.
 pub async fn hash(app: &App, caller: &Caller, at: Option<Revision>) -> Result<Hashed, Fault> {
     let all = Keys::Range(Key::new(Family::KV, &[]), None);
     settle(app, caller, &all.selection(), true).await?;

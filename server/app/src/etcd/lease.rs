@@ -1,4 +1,4 @@
-//! ② Leases. Each is a session, and each session can be used as one.
+//! The operations of etcd's Lease service. Every lease is a session, and every session can be used as a lease.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::access::Pass;
 use crate::backoff::Backoff;
 use crate::{App, Caller, Fault, draw_session};
 
-/// Sessions listed under one hold of the state's lock.
+/// The number of sessions listed per acquisition of the state lock.
 const SLICE: usize = 2_000;
 
-/// Grant a lease, with an id that is drawn if there is none.
+/// Grants a lease. Without `id`, a random ID is generated.
 ///
 /// # Errors
-/// The id is taken, and what can go wrong with any change.
+/// The ID is in use, or the write fails.
 pub async fn grant(
     app: &App,
     caller: Caller,
@@ -29,20 +29,20 @@ pub async fn grant(
     Ok((id, ask(app, caller, Ask::Grant(id, ttl)).await?.revision))
 }
 
-/// End a lease, and all that hangs on it.
+/// Revokes a lease, and deletes everything attached to it.
 ///
 /// # Errors
-/// There is no such lease, and what can go wrong with any change.
+/// There is no such lease, or the write fails.
 pub async fn revoke(app: &App, caller: Caller, id: SessionId) -> Result<Revision, Fault> {
     let done = ask(app, caller, Ask::Revoke(id)).await?;
     app.renewals.forget(id);
     Ok(done.revision)
 }
 
-/// Renew a lease. Answers its ttl, or nothing if it has ended.
+/// Renews a lease. Returns its TTL, or `None` if it has ended.
 ///
 /// # Errors
-/// Nobody could be asked in time.
+/// The leader cannot be reached in time.
 pub async fn renew(app: &App, caller: &Caller, id: SessionId) -> Result<Option<Duration>, Fault> {
     ready(app, caller).await?;
     let mut backoff = Backoff::UNTIL_DEADLINE;
@@ -61,19 +61,19 @@ pub async fn renew(app: &App, caller: &Caller, id: SessionId) -> Result<Option<D
     }
 }
 
-/// A lease that lives.
+/// The state of a live lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Living {
     pub ttl: Millis,
-    /// As the leader counts it.
+    /// The remaining TTL according to the leader.
     pub left: Duration,
     pub keys: Vec<Key>,
 }
 
-/// Read a lease, with its keys or without. One that the pass may not see has ended.
+/// Reads a lease, optionally with its keys. A lease that the principal may not see is reported as ended.
 ///
 /// # Errors
-/// Nobody could be asked in time.
+/// The leader cannot be reached in time.
 pub async fn read(
     app: &App,
     caller: &Caller,
@@ -96,14 +96,14 @@ pub async fn read(
     if left.is_none() && app.leader().is_none() {
         return Err(Circumstance::NoLeader.into());
     }
-    // The leader's clock learns of a lease a moment after its grant, and then gives it all of its time.
+    // The leader starts a lease's timer shortly after the grant, with the full TTL.
     Ok(Some(Living { ttl, left: left.unwrap_or(Duration::from_millis(ttl.0)), keys }))
 }
 
-/// All leases that the pass may see, in the order of their ids.
+/// Lists all leases that the principal may see, ordered by ID.
 ///
 /// # Errors
-/// Nobody could be asked in time.
+/// The leader cannot be reached in time.
 pub async fn all(app: &App, caller: &Caller, pass: &Pass) -> Result<Vec<SessionId>, Fault> {
     settle_if_led(app, caller, &Selection::Prefix(vec![Family::SESSION.0])).await?;
     pass.check(app)?;
@@ -121,7 +121,7 @@ pub async fn all(app: &App, caller: &Caller, pass: &Pass) -> Result<Vec<SessionI
     }
 }
 
-/// Whether a call has failed because its lease does not live.
+/// Whether a request failed because its lease has ended.
 #[must_use]
 pub fn is_gone(fault: &Fault) -> bool {
     matches!(fault.code, Code::SessionExpired | Code::EpochChanged)

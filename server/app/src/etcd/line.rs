@@ -1,11 +1,12 @@
-//! ② Locks and elections of etcd: the line is the keys under `NAME/`, by their age, and the oldest has its turn.
+//! etcd's Lock and Election services. The wait queue is the keys under `NAME/`, ordered by create revision, and the
+//! oldest key is the holder.
 //!
-//! These are the keys that etcd's libraries write when they lock by themselves, so both kinds exclude each other. Who
-//! waits here is woken by the delete of the key before its own: a hand-over is that one entry.
+//! etcd's client libraries write the same keys when they implement locks themselves, so both kinds of clients exclude
+//! each other. A waiter is woken by the deletion of the key before its own, so a handover takes one log entry.
 //!
-//! A call may be repeated at another node while the first one is stalled, so each is an asker of its key
-//! ([`coracle_store::claim`]). A key that waits goes when its latest call gives up. One that has the turn goes only when
-//! all have: another may have been told.
+//! A client may retry on another node while its first request is stalled, so each request is recorded as a requester of
+//! its key ([`coracle_store::claim`]). A waiting key is deleted when its latest request gives up. A holding key is
+//! deleted only when all its requests have given up, because one of them may have reported the grant.
 
 use coracle_api::Code;
 use coracle_raft::world;
@@ -23,10 +24,10 @@ use crate::rest::{Leave, Woken};
 use crate::withdrawal::{Undo, Withdrawal};
 use crate::{App, Caller, Done, Fault};
 
-/// Of the lease of who names none.
+/// The TTL of the lease that is granted to a request without one.
 const TTL: Millis = Millis(60_000);
 
-/// A place in a line.
+/// The key of a holder or waiter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     pub key: Key,
@@ -34,7 +35,7 @@ pub struct Place {
     pub lease: Option<SessionId>,
 }
 
-/// The keys of a line.
+/// The key range of a wait queue.
 #[must_use]
 pub fn line(name: &[u8]) -> Keys {
     Keys::Range(Key::new(Family::KV, name).within(&[b"/"]), Some(Key::new(Family::KV, name).within(&[b"0"])))
@@ -54,28 +55,30 @@ fn put(key: &Key, value: Value, lease: Option<SessionId>) -> Step {
     })
 }
 
-/// A transaction of one step, if a number of a key is so.
+/// A one-step transaction that applies only if a field of the key equals `than`.
 fn only_if(key: &Key, than: Target, step: Step) -> Transaction {
     let compares = vec![Compare { keys: Keys::One(key.clone()), is: Comparison::Equal, than }];
     Transaction { compares, ..Transaction::of(step) }
 }
 
-/// A turn that has come.
+/// A granted lock or leadership.
 #[derive(Debug, Clone)]
 pub struct Turn {
     pub place: Place,
-    /// Behind the entry that asked for it.
+    /// The revision of the entry that requested it.
     pub asked: Revision,
-    /// That shows it.
+    /// The revision at which the grant was observed.
     pub came: Revision,
 }
 
-/// Get into a line, and wait for the turn. A lease that is in it keeps its place, and gets the value if there is one.
+/// Joins a wait queue and waits until the key is first. A lease that is already queued keeps its position, and its key
+/// gets `value` if one is given.
 ///
-/// Who stops waiting leaves the line. Who is sent away by a node that stops does not: it asks again elsewhere.
+/// A client that stops waiting leaves the queue. A client that is sent away by a node that shuts down stays in it,
+/// because it retries on another node.
 ///
 /// # Errors
-/// The lease has ended; `claim_ended` if the place was lost meanwhile; or the node stops.
+/// The lease has ended, the key was deleted during the wait (`claim_ended`), or the node is shutting down.
 pub async fn wait(
     app: &App,
     caller: Caller,
@@ -88,7 +91,7 @@ pub async fn wait(
         Some(lease) => lease,
         None => lease::grant(app, caller.clone(), None, TTL).await?.0,
     };
-    // As Go prints it.
+    // Format the lease ID as Go does, with a sign.
     let sign = if lease.0.cast_signed() < 0 { "-" } else { "" };
     let ending = format!("/{sign}{:x}", lease.0.cast_signed().unsigned_abs());
     let key = Key::new(Family::KV, name).within(&[ending.as_bytes()]);
@@ -125,7 +128,7 @@ pub async fn wait(
     Ok(Turn { came: came.map_err(Fault::after_entry)?, place, asked })
 }
 
-/// Makes the key; or finds it, and gives it the value.
+/// A transaction that creates the key, or else reads it and updates its value.
 fn entry(key: &Key, value: Option<Value>, lease: SessionId) -> Transaction {
     let keys = Keys::One(key.clone());
     let write = put(key, value.clone().unwrap_or_else(|| Vec::new().into()), Some(lease));
@@ -147,7 +150,7 @@ async fn turn(app: &App, name: &[u8], place: &Place) -> Result<Revision, Fault> 
         let is_own =
             |(key, record): &(Key, Record)| *key == place.key && record.create_revision == place.created;
         if !found.items.iter().any(is_own) {
-            return Err(Fault::new(Code::ClaimEnded, "the key in the line is gone, or its lease has ended"));
+            return Err(Fault::new(Code::ClaimEnded, "the waiter's key was deleted, or its lease has ended"));
         }
         let Some((before, record)) = found.items.iter().find(|item| !is_own(item)) else {
             return Ok(revision);
@@ -164,7 +167,7 @@ async fn turn(app: &App, name: &[u8], place: &Place) -> Result<Revision, Fault> 
                     _ = own.changed() => {}
                 }
             };
-            // A node that is cut off learns of the turn when it is back.
+            // A node that is cut off learns of the grant when it reconnects.
             if let Woken::Leave(Leave::Draining) = app.rest(changed, None).await {
                 return Err(Leave::Draining.into());
             }
@@ -172,10 +175,10 @@ async fn turn(app: &App, name: &[u8], place: &Place) -> Result<Revision, Fault> 
     }
 }
 
-/// Give a place another value, or give it up. Answers whether it was still there.
+/// Updates the key's value, or deletes the key if `value` is `None`. Returns whether the key still existed.
 ///
 /// # Errors
-/// Its lease has ended, and what can go wrong with any change.
+/// The lease has ended, or the write fails.
 pub async fn change(
     app: &App,
     caller: Caller,
@@ -189,10 +192,10 @@ pub async fn change(
     kv::transact(app, caller, transaction, false).await.map(|(done, revision)| (done.succeeded, revision))
 }
 
-/// Who has the turn.
+/// Reads the holder, which is the oldest key in the wait queue.
 ///
 /// # Errors
-/// Nobody could be asked in time.
+/// The leader cannot be reached in time.
 pub async fn first(
     app: &App,
     caller: &Caller,
@@ -202,20 +205,22 @@ pub async fn first(
     Ok((found.items.pop(), revision))
 }
 
-/// Each that has the turn, with each of its values.
+/// A stream of an election's leaders, and of every value that they proclaim.
 pub struct Observer {
     app: App,
     oldest: Query,
     watches: Watches,
-    /// As it was told last.
+    /// The leader that was last reported.
     first: Option<(Key, Record)>,
-    /// Revisions to look at, the newest first; `None` is now.
+    /// Revisions still to be read, the newest first. `None` is the current revision.
     looks: Vec<Option<Revision>>,
 }
 
 impl Observer {
+    /// Starts observing the election `name`.
+    ///
     /// # Errors
-    /// Nobody could be asked in time, or the node has no place for another stream.
+    /// The leader cannot be reached in time, or the node has too many streams.
     pub async fn open(app: &App, caller: &Caller, name: &[u8]) -> Result<Self, Fault> {
         let (oldest, mut watches) = (oldest(name), Watches::open(app, None)?);
         settle(app, caller, &oldest.keys.selection(), false).await?;
@@ -223,16 +228,16 @@ impl Observer {
         Ok(Self { app: app.clone(), oldest, watches, first: None, looks })
     }
 
-    /// As [`Watches::with_leader`].
+    /// See [`WatchSet::with_leader`].
     #[must_use]
     pub fn with_leader(self, leaves_when_cut_off: bool) -> Self {
         Self { watches: self.watches.with_leader(leaves_when_cut_off), ..self }
     }
 
-    /// The next one, and the revision that shows it.
+    /// Returns the next leader or value, and the revision at which it was read.
     ///
     /// # Errors
-    /// The node stops.
+    /// The node is shutting down.
     pub async fn next(&mut self, caller: &Caller) -> Result<((Key, Record), Revision), Fault> {
         loop {
             while let Some(at) = self.looks.pop() {

@@ -1,7 +1,9 @@
-//! ② Many watches on one stream. Each is a position in the history; the stream looks at those that were woken.
+//! Multiplexes many etcd watches on one stream. Each watch is a position in the history, and the stream reads only for
+//! the watches that were woken.
 //!
-//! Progress is told in a round: a revision is fixed that is at least all that was told, each watch is brought up to it and
-//! no further, and then it is told. So it never comes before the events that it covers, nor behind newer ones.
+//! Progress is reported in rounds. A round fixes a revision that is at least as new as everything sent so far, advances
+//! each watch to exactly that revision, and then reports it. So a progress notification never precedes the events that
+//! it covers, and never follows newer ones.
 
 mod watcher;
 
@@ -21,22 +23,22 @@ use crate::rest::{Leave, Woken};
 use crate::{Admitted, App, Caller, Fault};
 use watcher::{Looked, Watcher};
 
-/// What one watch asks for.
+/// The parameters of one watch.
 #[derive(Debug, Clone)]
 pub struct Wanted {
     pub selection: Selection,
-    /// The first revision to tell; `None` is the next one.
+    /// The first revision to report. `None` starts with the next revision.
     pub from: Option<Revision>,
     pub puts: bool,
     pub deletes: bool,
-    /// To be told its progress while nothing happens.
+    /// Send progress notifications while there are no events.
     pub progress: bool,
-    /// So many bytes of changes are told together. A larger one is told alone.
+    /// The maximum size of the changes in one response, in bytes. A larger change is sent alone.
     pub together: usize,
 }
 
 impl Wanted {
-    /// All that happens to these keys from now on.
+    /// Watches all future events on these keys.
     #[must_use]
     pub fn all_of(keys: &Keys) -> Self {
         Self {
@@ -50,28 +52,28 @@ impl Wanted {
     }
 }
 
-/// One thing told by the stream.
+/// One response on a watch stream.
 #[derive(Debug)]
 pub enum Told {
-    /// Whole revisions, in order; there was no other event for this watch up to `revision`.
+    /// The events of whole revisions, in order. The watch has no other event up to `revision`.
     Events { id: i64, events: Vec<(Revision, Event)>, revision: Revision },
-    /// The watch has ended: what it would tell next is gone. One can begin at `oldest`.
+    /// The watch has ended because its next revision is compacted. A new watch can start at `oldest`.
     Compacted { id: i64, oldest: Revision },
-    /// One watch, or else each, has been told all up to here.
+    /// One watch, or every watch if `id` is `None`, has been sent all events up to this revision.
     Progress { id: Option<i64>, revision: Revision },
 }
 
-/// See the module.
+/// The watches of one stream.
 pub struct Watches {
     app: App,
     watchers: BTreeMap<i64, Watcher>,
     woken: Arc<Bell>,
-    /// To be looked at, in turn.
+    /// The watches to read for, in order.
     due: VecDeque<i64>,
     round: Option<Round>,
-    /// The progress of all is asked for, and its round has not begun.
+    /// The client has requested the progress of all watches, and that round has not started.
     is_asked: bool,
-    /// How often those are told their progress who want it, and when next.
+    /// The interval of periodic progress notifications, and when the next is due.
     beat: Option<(Duration, Instant)>,
     leaves_when_cut_off: bool,
     _place: Admitted,
@@ -83,7 +85,7 @@ struct Round {
     is_for_all: bool,
 }
 
-/// The watches that were woken, and the task of their stream.
+/// The IDs of the watches that were woken, and the waker of their stream's task.
 #[derive(Default)]
 struct Bell {
     ids: Mutex<Vec<i64>>,
@@ -100,8 +102,10 @@ impl Wake for Ring {
 }
 
 impl Watches {
+    /// Opens a stream without watches. `beat` is the interval of progress notifications.
+    ///
     /// # Errors
-    /// The node has no place for another stream.
+    /// The node has too many streams.
     pub fn open(app: &App, beat: Option<Duration>) -> Result<Self, Fault> {
         Ok(Self {
             app: app.clone(),
@@ -116,7 +120,8 @@ impl Watches {
         })
     }
 
-    /// The stream ends when this node is cut off from its cluster. Otherwise it waits for it to be back.
+    /// Sets whether the stream ends when this node is cut off from its cluster. Otherwise it waits for the node to
+    /// reconnect.
     #[must_use]
     pub fn with_leader(self, leaves_when_cut_off: bool) -> Self {
         Self { leaves_when_cut_off, ..self }
@@ -127,35 +132,36 @@ impl Watches {
         self.watchers.contains_key(&id)
     }
 
-    /// Begin a watch. Answers the revision of this node.
+    /// Adds a watch. Returns this node's revision.
     ///
     /// # Errors
-    /// The node has no place for another watch, or is behind what it has told.
+    /// The node has too many watches, or has not applied a revision that it already returned.
     pub async fn add(&mut self, caller: &Caller, id: i64, wanted: Wanted) -> Result<Revision, Fault> {
         settle(&self.app, caller, &wanted.selection, true).await?;
         let waker = Waker::from(Arc::new(Ring(self.woken.clone(), id)));
         let (watcher, revision) = Watcher::new(&self.app, wanted, waker)?;
         self.watchers.insert(id, watcher);
         self.due.push_back(id);
-        // Clients take the progress of all for this one's, too.
+        // Clients would apply the progress of all watches to the new one too, so restart that round.
         self.is_asked |= self.round.take().is_some_and(|round| round.is_for_all);
         Ok(revision)
     }
 
-    /// End a watch; false if there is none.
+    /// Removes a watch. Returns false if it does not exist.
     pub fn remove(&mut self, id: i64) -> bool {
         self.watchers.remove(&id).is_some()
     }
 
-    /// Tell the progress of all, unless there is none or one begins in the future.
+    /// Requests a progress notification for all watches. None is sent if there is no watch, or if one starts in the
+    /// future.
     pub fn ask_progress(&mut self) {
         self.is_asked = true;
     }
 
-    /// What is to be told next. Whoever stops waiting for it misses nothing.
+    /// Returns the next response. Cancel-safe: dropping the future loses nothing.
     ///
     /// # Errors
-    /// It is no use to stay at this node.
+    /// The client should move to another node, because this one is shutting down or has lost its leader.
     pub async fn next(&mut self) -> Result<Told, Fault> {
         loop {
             tokio::task::consume_budget().await;
@@ -233,7 +239,7 @@ impl Watches {
         told
     }
 
-    /// One look for one watch, up to a revision; and whether nothing is left for it up to there.
+    /// Reads once for one watch, at most up to `upto`. The flag says that the watch has nothing left up to there.
     fn look(&mut self, id: i64, upto: Option<Revision>) -> (Option<Told>, bool) {
         let Some(watcher) = self.watchers.get_mut(&id) else { return (None, true) };
         match watcher.look(&self.app, upto) {

@@ -1,23 +1,23 @@
-//! All families on one stream, or one of them: for dashboards and audits.
+//! Selects events of all resource types, or of one, for the event stream that dashboards and audits use.
 
 use coracle_store::access::Names;
 use coracle_store::{Event, Family, Selection, Session, session};
 
-/// The families that can be followed.
+/// The names of the resource types that can be watched.
 pub fn families() -> impl Iterator<Item = &'static str> {
     ["kv", "sessions"].iter().chain(coracle_recipes::FAMILIES).copied()
 }
 
-/// Objects of any kind whose names start with a prefix.
+/// Selects objects by resource type and name prefix.
 #[derive(Debug, Clone)]
 pub struct Families {
-    /// One of [`families`], or all.
+    /// One of [`resource_types`], or `None` for all.
     pub family: Option<&'static str>,
     pub prefix: String,
 }
 
 impl Families {
-    /// What to watch.
+    /// The keys to watch.
     #[must_use]
     pub fn selection(&self) -> Selection {
         match self.family {
@@ -28,7 +28,8 @@ impl Families {
         }
     }
 
-    /// As rules see them. Of sessions, and of all families, each sees what it may.
+    /// The names that the client needs read permission for. `None` for sessions and for all resource types, whose
+    /// events are filtered per principal instead.
     #[must_use]
     pub fn names(&self) -> Option<Names> {
         let (family, prefix) = match self.family? {
@@ -39,7 +40,7 @@ impl Families {
         Some(coracle_recipes::rights::prefixed(family, prefix))
     }
 
-    /// Whether an event is of one of them. What is nobody's business is not.
+    /// Whether an event matches this filter. Events on internal keys never match.
     #[must_use]
     pub fn concern(&self, event: &Event) -> bool {
         let prefix = self.prefix.as_bytes();
@@ -55,8 +56,8 @@ impl Families {
     }
 }
 
-/// Sessions go by the name they were given as well as by their id: the programs of one name are followed with what they
-/// say of their progress.
+/// Matches a session by its name as well as by its ID, so that a client can watch the progress that all programs with
+/// one name report.
 fn is_session_within(event: &Event, prefix: &[u8]) -> bool {
     let id = session::id_of(&event.key).is_some_and(|id| id.to_string().as_bytes().starts_with(prefix));
     let record = event.record.as_ref().or(event.previous.as_ref());

@@ -1,4 +1,4 @@
-//! Keys that are followed: what there is at a revision, if that is asked for, and every change from there on.
+//! The watch source for keys: an optional snapshot at one revision, then every change after it.
 
 use std::sync::Arc;
 
@@ -12,98 +12,100 @@ use crate::look::{Many, aside};
 use crate::read::{AHEAD, Freshness};
 use crate::{App, Caller, Fault};
 
-/// Changes looked at under one hold of the state's lock.
+/// The maximum number of changes scanned per acquisition of the state lock.
 const SCAN: usize = 2048;
-/// Changes told together, and what they have in bytes. A larger one is told alone.
+/// The maximum number and total size of the changes in one frame. A larger change gets a frame of its own.
 const BATCH: usize = 128;
 const BATCH_BYTES: usize = 64 * 1024;
-/// Items of one part of a snapshot, and their bytes.
+/// The maximum number and total size of the items in one snapshot frame.
 const PART: usize = 256;
 const PART_BYTES: usize = 256 * 1024;
-/// What an item has beside its key and value, in bytes: nearly.
+/// The approximate size of an item in addition to its key and value.
 const ITEM_BYTES: usize = 128;
 
-/// What is followed.
+/// What a watch covers.
 pub struct Scope {
-    /// Changes are told if they have an event in it, with all their events.
+    /// A change is sent, with all its events, if one of its events is in this selection.
     pub selection: Selection,
     pub snapshot: Snapshot,
 }
 
-/// What there is to show before the changes.
+/// What the snapshot before the changes contains.
 pub enum Snapshot {
     Nothing,
     /// The keys of the selection with their records.
     Records,
-    /// The objects of a family, however many, and however much each of them has.
+    /// The objects of a resource type, of any number and size.
     Objects(Many<Names, Show>),
 }
 
-/// Names behind a name, at most so many.
+/// Lists a limited number of names after a given name.
 pub type Names = Box<dyn Fn(View<'_>, Option<&str>, usize) -> Vec<String> + Send + Sync>;
-/// One object, to be written when nobody waits for the state.
+/// Reads one object, and returns a function that serializes it after the state lock is released.
 pub type Show = Box<dyn Fn(View<'_>, &str) -> Option<Write> + Send + Sync>;
-/// Writes an object in the words of the protocol that asked for it.
+/// Serializes an object in the format of the requesting protocol.
 pub type Write = Box<dyn FnOnce() -> Vec<u8> + Send>;
 
 /// A part of a snapshot.
 #[derive(Debug)]
 pub enum Items {
     Records(Vec<(Key, Arc<Record>)>),
-    /// Each in the words of the protocol that asked for it.
+    /// Objects serialized in the format of the requesting protocol.
     Objects(Vec<Vec<u8>>),
 }
 
-/// Where to begin.
+/// Where a watch starts.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Begin {
-    /// Behind this revision; with what happens from now on if there is none.
+    /// Start after this revision. `None` starts at the current revision.
     pub after: Option<Revision>,
-    /// If there is none, show first what there is.
+    /// If `after` is `None`, send a snapshot first.
     pub snapshot: bool,
     pub on_gap: OnGap,
-    /// `after` may be a revision that is about to come. Otherwise one that the cluster has not reached is a gap.
+    /// Allow `after` to be slightly in the future. Otherwise a revision that the cluster has not reached is a gap.
     pub ahead: bool,
 }
 
-/// What to do if some of what happened behind `after` is kept no more.
+/// What to do if some changes since `after` are no longer retained.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum OnGap {
-    /// Tell the gap and show what there is; but refuse after a restore, which may have undone what the reader was told.
+    /// Report the gap and send a snapshot, but fail after a restore, which may have undone changes that the client saw.
     #[default]
     TellWithinEpoch,
     Tell,
     Refuse,
 }
 
-/// See the module.
+/// A [`WatchSource`] that reads keys and their history.
 pub struct Keys {
     scope: Scope,
     gap: Option<(Revision, Revision)>,
     at: At,
-    /// The row of a lease that is followed, as its reader knows it. No change tells of that: it is shown anew.
+    /// The row of a watched lease, as last sent to the client. Changes to it are not in the history, so the stream
+    /// sends a new snapshot instead.
     lease: Option<Arc<Record>>,
 }
 
 #[derive(Debug, Clone)]
 enum At {
-    /// In the snapshot of a revision, behind a key.
+    /// In the snapshot of a revision, after a key.
     Records(Revision, Option<Key>),
-    /// Behind a name.
+    /// In the snapshot of a revision, after an object name.
     Objects(Revision, Option<String>),
-    /// Everything up to here is told, or does not concern this stream.
+    /// Every change up to this revision was sent or is irrelevant to this stream.
     Changes(Revision),
 }
 
-/// Where a stream is, to go on from there once more: the frames are the same.
+/// A saved position of a stream. Rewinding to it produces the same frames again.
 #[derive(Debug, Clone)]
 pub struct Position(Stage, At);
 
 impl App {
-    /// Follow keys. Answers the revision that the stream begins with.
+    /// Opens a watch stream on keys. Also returns the revision at which it starts.
     ///
     /// # Errors
-    /// This node does not get to where it may look, has no place for another stream, or there is a gap.
+    /// This node cannot reach the required freshness in time or has too many streams, or there is a gap that `begin`
+    /// does not allow.
     pub async fn follow(
         &self,
         caller: &Caller,
@@ -132,7 +134,7 @@ impl Stream<Keys> {
         &self.source.scope.selection
     }
 
-    /// Where the stream is; `None` if it could not go on from there with the same frames.
+    /// The current position, or `None` if rewinding to it would not produce the same frames.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         let is_repeatable =
@@ -140,7 +142,7 @@ impl Stream<Keys> {
         is_repeatable.then(|| Position(self.stage, self.source.at.clone()))
     }
 
-    /// Go on from where the stream was.
+    /// Rewinds the stream to a saved position.
     pub fn go_back(&mut self, position: Position) {
         (self.stage, self.source.at) = (position.0, position.1);
     }
@@ -150,10 +152,10 @@ impl Keys {
     fn new(store: &Store, scope: Scope, begin: Begin, is_foreign: bool) -> Result<Self, Fault> {
         let now = store.revision();
         let (asked, oldest) = (begin.after.unwrap_or(now), store.compact_revision());
-        // Behind a revision that is still to come there is nothing yet.
+        // A future revision has no changes after it yet.
         let missing =
             if is_foreign { Some(HistoryError::Compacted(oldest)) } else { store.changes_after(asked).err() };
-        // What this cluster says of a key that it was restored with is no news of before.
+        // A client that has the key's current revision has seen nothing that a restore undid.
         let is_current = matches!(&scope.selection, Selection::Key(key) if store.get(key).is_some_and(|it| it.mod_revision == asked));
         let (after, gap) = match (missing, begin.on_gap) {
             (None, _) => (asked, None),
@@ -165,7 +167,7 @@ impl Keys {
         };
         let gap = gap.filter(|_| !Flaw::SilentGap.is_on());
         let lease = lease(store, &scope.selection).cloned();
-        // Who comes back may have missed that.
+        // A client that resumes may have missed the end of the lease.
         let has_ended = matches!(scope.selection, Selection::Session(id) if store.end_of_lease(id).is_some());
         let shows = gap.is_some() || if begin.after.is_none() { begin.snapshot } else { has_ended };
         let at = match &scope.snapshot {
@@ -176,7 +178,7 @@ impl Keys {
         Ok(Self { scope, gap, at, lease })
     }
 
-    /// The next part of the snapshot, and where to go on.
+    /// Reads the next part of the snapshot, and returns the cursor for the part after it.
     async fn part(&mut self, app: &App) -> Result<(Revision, Items, Option<At>), HistoryError> {
         Ok(match (&mut self.at, &self.scope.snapshot) {
             (At::Records(revision, behind), _) => {
@@ -222,14 +224,14 @@ impl Source for Keys {
                 Look { .. } => Next::More,
             };
         }
-        // Boxed: what happens once shall not make every stream larger.
+        // Boxed, so that this one-time step does not make every stream's future larger.
         match Box::pin(self.part(app)).await {
             Ok((revision, items, next)) => {
                 let more = next.is_some();
                 self.at = next.unwrap_or(At::Changes(revision));
                 Next::Frame(Frame::Snapshot { revision, items, more })
             }
-            // It took longer to read than history is kept.
+            // The snapshot's revision was compacted before the client finished reading it.
             Err(_) => Next::Lost(0),
         }
     }
@@ -243,7 +245,7 @@ impl Source for Keys {
     fn after(&self) -> u64 {
         match self.at {
             At::Changes(at) => at.0,
-            // Whoever has a part of what there is begins again.
+            // A client with a partial snapshot must start over.
             At::Records(..) | At::Objects(..) => 0,
         }
     }
@@ -255,11 +257,11 @@ fn lease<'a>(store: &'a Store, selection: &Selection) -> Option<&'a Arc<Record>>
     store.get(&session::key(*id)).filter(|row| is_lease(row))
 }
 
-/// What one look at the history has found.
+/// The result of one scan of the history.
 struct Look {
     changes: Vec<Arc<Change>>,
     upto: Revision,
-    /// The newest revision, if nothing newer is there.
+    /// The newest revision, if the scan reached it.
     end: Option<Revision>,
 }
 
@@ -288,7 +290,7 @@ fn changes(store: &Store, selection: &Selection, after: Revision) -> Result<Look
     Ok(look)
 }
 
-/// Records behind a key as they were at a revision.
+/// Reads a page of the records after a key, as of a revision.
 fn records(
     store: &Store,
     selection: &Selection,
@@ -306,7 +308,7 @@ fn records(
         Selection::Range(start, end) => (Some(start.clone()), Some(end.clone())),
     };
     let Some(start) = behind.map(|key| key.within(&[b"\0"])).or(start) else { return few(Vec::new()) };
-    // An end in the next family is the end of this one.
+    // An end key in the next resource type means the end of this one.
     let end = end.filter(|end| end.family() == start.family());
     let mut page = store.range(&Range { start, end, order: Order::Ascending, limit: PART, at: Some(at) })?;
     let mut bytes = 0;
@@ -321,7 +323,7 @@ fn records(
     Ok(page)
 }
 
-/// Add objects behind a name as they were at a revision; the last name if there are more.
+/// Appends the objects after a name, as of a revision. Returns the last name if there are more.
 async fn objects(
     app: &App,
     many: &Many<Names, Show>,

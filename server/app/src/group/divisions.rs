@@ -1,4 +1,4 @@
-//! Whose share of a group's work is what: divided once for all who ask about the same members.
+//! Assigns a group's slots to its members. Expensive assignments are computed once and cached for all readers.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,19 +10,19 @@ use tokio::sync::OnceCell;
 
 use crate::Fault;
 
-/// Divisions that are remembered: those of the groups that many follow.
+/// The number of cached assignments, meant for the groups that many clients watch.
 const REMEMBERED: usize = 16;
-/// So many draws are made at once; more of them aside.
+/// Below this product of members and slots, an assignment is computed inline. Larger ones use a blocking thread.
 const AT_ONCE: u64 = 100_000;
 
-/// Owners of the slots, as positions among the members.
+/// The owner of each slot, as an index into the members.
 pub type Owners = Arc<Vec<usize>>;
 
-/// The last divisions that took long, the newest last.
+/// The most recent expensive assignments, the newest last.
 #[derive(Default)]
 pub struct Divisions(Mutex<VecDeque<Arc<Division>>>);
 
-/// One division: it depends on nothing but these two.
+/// One assignment. It depends only on the member IDs and the number of slots.
 struct Division {
     ids: Vec<String>,
     slots: u64,
@@ -30,10 +30,10 @@ struct Division {
 }
 
 impl Divisions {
-    /// Whose each slot is.
+    /// Returns the owner of each slot.
     ///
     /// # Errors
-    /// If dividing was stopped.
+    /// The blocking task did not finish.
     pub async fn of(&self, ids: Vec<String>, slots: u64) -> Result<Owners, Fault> {
         if ids.len() as u64 * slots < AT_ONCE {
             return Ok(Arc::new(group::shares(&ids, slots)));
@@ -44,7 +44,9 @@ impl Divisions {
             world::spawn_blocking(move || Arc::new(group::shares(&division.ids, division.slots)))
         };
         let owners = division.owners.get_or_try_init(dividing).await;
-        owners.cloned().map_err(|_| Fault::new(Code::Internal, "dividing the slots stopped"))
+        owners
+            .cloned()
+            .map_err(|_| Fault::new(Code::Internal, "the task that assigns the group's slots did not finish"))
     }
 
     fn find(&self, ids: Vec<String>, slots: u64) -> Arc<Division> {

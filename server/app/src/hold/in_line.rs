@@ -1,4 +1,4 @@
-//! A place in a line, and what was granted.
+//! Holds a [`Claim`] on a stream: reports its position in the wait queue, then its grant and its loss.
 
 use std::time::Duration;
 
@@ -12,27 +12,28 @@ use crate::claim::{Claim, Following, Made, Patience, Standing, reason};
 use crate::write::Done;
 use crate::{Admitted, App, Caller, Fault};
 
-/// See the module.
+/// The [`HoldTarget`] for a claim with a wait queue.
 pub struct InLine<C: Claim> {
     following: Following<C>,
     /// The keys of the claim before it changed.
     keys: Vec<Key>,
     changed: bool,
     told: Told,
-    /// It was told that it is.
+    /// The client has been notified that the hold is overdue.
     overdue: bool,
 }
 
-/// Finding a place costs the way to the nearer end of the line: so those far behind look as much more rarely, and all of a line
-/// together cost the same however long it is. In between they are told what they were told before.
+/// The minimum interval between recomputations of a position, multiplied by that position. Computing it costs the
+/// distance to the nearer end of the queue, so waiters further back do it less often, and the total cost is independent
+/// of the queue's length. In between, the previous position is repeated.
 const COUNT_EVERY: Duration = Duration::from_millis(5);
 
-/// The place in a line as it was told, and when it was found.
+/// The position that was last reported, and when it was computed.
 #[derive(Default)]
 pub struct Told(Option<(Standing, Instant)>);
 
 impl Told {
-    /// What was told, if it is too early to look again.
+    /// The cached position, if it is too early to recompute it.
     #[must_use]
     pub fn again(&self) -> Option<Standing> {
         let (standing, found) = self.0.as_ref()?;
@@ -47,10 +48,10 @@ impl Told {
 }
 
 impl App {
-    /// Make a claim that is held for as long as somebody listens, at a place among the open streams.
+    /// Submits a claim that is held as long as the client stays connected, on a stream in an admitted slot.
     ///
     /// # Errors
-    /// The claim is not made.
+    /// The claim is rejected, or the write fails.
     pub async fn hold<C: Claim>(
         &self,
         caller: Caller,
@@ -72,7 +73,7 @@ impl App {
 }
 
 impl<C: Claim> Held for InLine<C> {
-    /// What was granted, and for how long its session is good.
+    /// The grant and the session's remaining TTL.
     type News = (C::Grant, Span);
 
     async fn look(&mut self, holding: &mut Holding<Self::News>) -> Result<(), Fault> {

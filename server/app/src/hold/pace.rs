@@ -1,27 +1,27 @@
-//! The pace of a stream that holds: when its session is renewed, and when its listener hears from it.
+//! Schedules a hold stream's session renewals and heartbeat frames.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A stream speaks after so long at the latest, because proxies cut what is silent. With a renewal that takes all its time
-/// that makes 15 s.
+/// The longest time between frames, because proxies close idle connections. With a renewal that runs into its timeout,
+/// the gap is 15 s.
 pub const BEAT: Duration = Duration::from_secs(10);
-/// Between two looks at a listener that does not answer.
+/// The interval between checks of an unresponsive client.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// Whoever reads a stream, as far as the protocol can tell.
+/// Reports on a stream's client, as far as the protocol can tell.
 pub trait Listener: Send + Sync {
-    /// Whether it still acknowledges what it is sent.
+    /// Whether the client still acknowledges the data that it is sent.
     fn answers(&self) -> bool;
 }
 
-/// See the module.
+/// The heartbeat state of one hold stream.
 pub struct Pace {
     pub listener: Option<Box<dyn Listener>>,
     /// When the last frame was sent.
     pub spoke: Instant,
-    /// When the listener was last looked at.
+    /// When the client was last checked.
     looked: Option<Instant>,
 }
 
@@ -30,13 +30,13 @@ impl Pace {
         Self { listener: None, spoke: Instant::now(), looked: None }
     }
 
-    /// When to renew a session whose ttl asks for it at `due`.
+    /// When to renew next, given that the session's TTL requires a renewal at `due`.
     pub fn next(&self, due: Instant) -> Instant {
         let next = due.min(self.spoke + BEAT);
         self.looked.map_or(next, |looked| next.max(looked + AGAIN))
     }
 
-    /// Whether there is somebody to renew for.
+    /// Whether the client is responsive, so that its session should be renewed.
     pub fn is_heard(&mut self) -> bool {
         self.looked = Some(Instant::now());
         self.listener.as_ref().is_none_or(|listener| listener.answers())

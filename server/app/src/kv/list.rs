@@ -1,4 +1,4 @@
-//! Keys in their order: in pages, by folders, or only counted.
+//! Lists keys in order, in pages and optionally grouped into folders, and counts them.
 
 use std::sync::Arc;
 
@@ -7,41 +7,42 @@ use coracle_store::{Family, HistoryError, Key, Order, Range, Record, Revision, S
 
 use crate::App;
 
-/// Keys counted under one hold of the state's lock.
+/// The number of keys counted per acquisition of the state lock.
 const COUNTED: usize = 2_000;
-/// Keys looked at before folders are skipped, of which most of them may be in one.
+/// The number of keys read at once with a delimiter. It is small because most of them may be in one folder, which is
+/// skipped.
 const AT_ONCE: usize = 32;
 /// A page ends once the names of its folders, which are copies, have this many bytes.
 const FOLDER_BYTES: usize = 8 * 1024 * 1024;
 
-/// Keys that are asked for, by their names.
+/// The keys that a request selects.
 #[derive(Debug, Clone)]
 pub enum Keys {
-    /// Those that begin with this.
+    /// All keys with this prefix.
     Prefix(Vec<u8>),
-    /// Those from one name on, before another one.
+    /// All keys from the first name up to, but excluding, the second.
     Range(Vec<u8>, Option<Vec<u8>>),
 }
 
-/// Which of them are listed, and how.
+/// The parameters of one page of a key listing.
 #[derive(Debug)]
 pub struct List<'a> {
     pub keys: &'a Keys,
     pub order: Order,
-    /// Keys that share all up to the next delimiter are one folder.
+    /// Keys that are equal up to the next delimiter are listed as one folder.
     pub delimiter: Option<&'a [u8]>,
-    /// Go on behind this name of a key or folder.
+    /// Continue after this key or folder name.
     pub after: Option<&'a [u8]>,
     pub limit: usize,
-    /// As it was at this revision.
+    /// Read as of this revision.
     pub at: Option<Revision>,
 }
 
-/// What is listed of the keys.
+/// One page of a key listing.
 #[derive(Debug)]
 pub struct Listed {
     pub rows: Vec<Row>,
-    /// There are more behind the last.
+    /// There are more rows after the last one.
     pub more: bool,
     pub revision: Revision,
 }
@@ -49,7 +50,7 @@ pub struct Listed {
 #[derive(Debug)]
 pub enum Row {
     Key(Key, Arc<Record>),
-    /// The beginning that keys share, with the delimiter.
+    /// The prefix that the folder's keys share, including the delimiter.
     Folder(Box<[u8]>),
 }
 
@@ -64,13 +65,13 @@ impl Row {
 }
 
 impl Keys {
-    /// As rules see them.
+    /// The names that permissions are checked against.
     #[must_use]
     pub fn names(&self) -> Names {
         Names::Range(self.first(), self.end())
     }
 
-    /// The name they begin at.
+    /// The first name of the range.
     #[must_use]
     pub fn start(&self) -> &[u8] {
         match self {
@@ -78,7 +79,7 @@ impl Keys {
         }
     }
 
-    /// The name behind the last; `None` at the end of all keys.
+    /// The exclusive end of the range. `None` if it extends to the last key.
     #[must_use]
     pub fn end_name(&self) -> Option<Vec<u8>> {
         match self {
@@ -92,7 +93,7 @@ impl Keys {
         self.start().is_empty() && self.end_name().is_none()
     }
 
-    /// What to watch for them.
+    /// The selection for watching these keys.
     #[must_use]
     pub fn selection(&self) -> Selection {
         match self {
@@ -104,7 +105,7 @@ impl Keys {
         }
     }
 
-    /// The first key there can be: the empty name is none, and one zero byte comes next.
+    /// The first possible key. The empty name is not a key, so the smallest is a single zero byte.
     pub(super) fn first(&self) -> Key {
         match self.start() {
             [] => name(&[0]),
@@ -134,18 +135,18 @@ pub fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-/// List keys and folders.
+/// Lists one page of keys and folders.
 ///
 /// # Errors
-/// The revision is compacted, or not there yet.
+/// The revision is compacted or in the future.
 pub fn list(app: &App, list: &List<'_>) -> Result<Listed, HistoryError> {
     app.node.read(|store| list.page(store))
 }
 
-/// How many keys there are, counted a slice at a time, all of one revision.
+/// Counts keys in batches, all at one revision.
 ///
 /// # Errors
-/// The revision is compacted, or not there yet.
+/// The revision is compacted or in the future.
 pub async fn count(
     app: &App,
     keys: &Keys,
@@ -177,13 +178,13 @@ impl List<'_> {
         let (mut start, mut end) = (self.keys.start().to_vec(), self.keys.end_name());
         if let Some(last) = self.after {
             self.skip(last, &mut start, &mut end);
-            // Anybody can make a cursor: it never leads out of the keys that were asked for, and allowed.
+            // A client can forge a cursor, so clamp it to the range that was requested and authorized.
             start = start.max(self.keys.start().to_vec());
             end = end.into_iter().chain(self.keys.end_name()).min();
         }
         let (mut rows, mut folder_bytes) = (Vec::new(), 0);
         while end.as_ref().is_none_or(|end| *end > start) {
-            // One more than there is room for says that there are more.
+            // When the page is full, read one more key to find out whether there are more.
             let left = (self.limit - rows.len()).max(1);
             let range = Range {
                 start: name(&start),
@@ -214,7 +215,7 @@ impl List<'_> {
         Ok(Listed { rows, more: false, revision })
     }
 
-    /// The part of a name up to and with the first delimiter after the prefix.
+    /// The part of a name up to and including the first delimiter after the prefix.
     fn folder<'n>(&self, name: &'n [u8]) -> Option<&'n [u8]> {
         let delimiter = self.delimiter?;
         let from = match self.keys {
@@ -225,7 +226,7 @@ impl List<'_> {
         Some(&name[..from + found + delimiter.len()])
     }
 
-    /// Go on behind a key, or behind all keys of a folder.
+    /// Narrows the range to continue after a key, or after all keys of a folder.
     fn skip(&self, last: &[u8], start: &mut Vec<u8>, end: &mut Option<Vec<u8>>) {
         let is_folder = self.folder(last).is_some_and(|folder| folder.len() == last.len());
         match self.order {

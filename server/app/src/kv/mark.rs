@@ -1,14 +1,15 @@
-//! Where a list of keys goes on, in few bytes: a client of etcd makes keys that are longer than any URL.
+//! Shortens key names for list cursors, because etcd clients can create keys that are too long for a URL.
 
 use coracle_store::{Family, HistoryError, Revision};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::App;
 
-/// A name of at most so many bytes is its own mark. Of a longer one it is so many, its length and its hash.
+/// A name of up to this many bytes is used as it is. A longer one is cut to this length, and followed by its length and
+/// hash.
 const WHOLE: usize = 1024;
 
-/// The mark of the name of a key or folder.
+/// The cursor form of a key or folder name.
 #[must_use]
 pub fn mark(name: &[u8]) -> Vec<u8> {
     if name.len() <= WHOLE {
@@ -17,10 +18,10 @@ pub fn mark(name: &[u8]) -> Vec<u8> {
     [&name[..WHOLE], &(name.len() as u64).to_be_bytes(), &xxh3_64(name).to_be_bytes()].concat()
 }
 
-/// The name with this mark among those of a revision; `None` if there is none.
+/// Finds the name that has this cursor form at a revision. `None` if there is none.
 ///
 /// # Errors
-/// The revision is compacted, or not there yet.
+/// The revision is compacted or in the future.
 pub fn marked(app: &App, given: &[u8], at: Option<Revision>) -> Result<Option<Vec<u8>>, HistoryError> {
     let Some((beginning, rest)) = given.split_at_checked(WHOLE).filter(|(_, rest)| !rest.is_empty()) else {
         return Ok(Some(given.to_vec()));

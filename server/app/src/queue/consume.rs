@@ -1,8 +1,8 @@
-//! Receiving for as long as somebody listens.
+//! Streams a queue's messages to a consumer for as long as it stays connected.
 //!
-//! What is claimed is to be a consumer: of a queue with one consumer the stream waits until it is the one. At most `max`
-//! messages are unsettled at a time; each one that is settled makes room for the next. They depend on the session of the
-//! stream: when it goes, so do they, back to the queue.
+//! The stream claims the role of consumer: on a `single_active` queue it waits until it is the active one. At most
+//! `max` messages are in flight at a time, and each settled message makes room for the next. The deliveries are
+//! attached to the stream's session, so they return to the queue when it ends.
 
 use coracle_api::{Code, Span};
 use coracle_recipes::Verb;
@@ -22,35 +22,36 @@ use crate::withdrawal::Withdrawal;
 use crate::write::Done;
 use crate::{Admitted, App, Caller, Fault};
 
-/// See the module.
+/// The [`HoldTarget`] for a queue consumer.
 pub struct Consuming {
     app: App,
     queue: Box<str>,
     terms: Terms,
     session: SessionId,
-    /// Of the session.
+    /// The revision at which the session was opened.
     revision: Revision,
-    /// Its place in the line, while it is there.
+    /// The consumer's ticket, while it is in the wait queue.
     ticket: Option<Ticket>,
-    /// Leaves that place when the stream is dropped: the session may live on, and nobody would collect.
+    /// Leaves the wait queue when the stream is dropped. The session may live on, and nothing would collect its
+    /// messages.
     place: Option<Withdrawal>,
     told: Told,
 }
 
-/// What is consumed, and how.
+/// The parameters of [`consume`].
 pub struct Consume {
     pub queue: Box<str>,
     pub terms: Terms,
-    /// The session that it lives with.
+    /// The session to open for the stream.
     pub open: OpenSession,
-    /// How long to wait until it is the one consumer, if not for as long as it takes.
+    /// How long to wait to become the active consumer. `None` waits indefinitely.
     pub wait: Option<Span>,
 }
 
-/// Consume a queue for as long as somebody listens.
+/// Opens a stream that consumes a queue for as long as the client stays connected.
 ///
 /// # Errors
-/// The session is not opened.
+/// The session cannot be opened.
 pub async fn consume(
     app: &App,
     caller: Caller,
@@ -62,7 +63,7 @@ pub async fn consume(
     let (terms, alone) = (through(app, terms), caller.unconditional());
     let Done { revision, replayed, outcome: (session, _) } = session::open(app, caller, open).await?;
     if replayed {
-        // Nobody knows how much of the first stream arrived: what it has not settled is delivered again.
+        // It is unknown how much of the first stream arrived, so redeliver everything that it has not settled.
         let unsettled = app.node.read(|store| queue::receipts(store.view(), &queue, session));
         for receipts in unsettled.chunks(queue::RECEIVE) {
             app.run(alone.clone(), uncounted(queue.clone(), receipts.to_vec())).await?;
@@ -85,7 +86,7 @@ impl Held for Consuming {
                 self.ticket = None;
                 let collect = Operation::Collect(self.queue.clone(), ticket);
                 match self.ask(holding, collect).await {
-                    // It came too late; or the session has ended, as the next request will tell.
+                    // The collection came too late, or the session has ended, which the next proposal will report.
                     Err(fault) if fault.code == Code::SessionExpired => None,
                     got => got?,
                 }
@@ -112,7 +113,7 @@ impl Held for Consuming {
 
     async fn changed(&mut self) {
         let watches = watching(&self.app, |view| self.watched(view));
-        // Something may have happened between the look and the registration.
+        // The state may have changed between the last update and the registration of the watches.
         let is_due = match self.ticket {
             Some(ticket) => self.turn(ticket) != Turn::Waiting,
             None => self.room() > 0,
@@ -128,14 +129,14 @@ impl Consuming {
         self.app.node.read(|store| queue::turn(store.view(), &self.queue, ticket))
     }
 
-    /// How many more it may have in flight.
+    /// How many more messages the consumer may have in flight.
     fn room(&self) -> u32 {
         let flights =
             self.app.node.read(|store| queue::flights(store.view(), &self.queue, self.session).len());
         self.terms.max.saturating_sub(u32::try_from(flights).unwrap_or(u32::MAX))
     }
 
-    /// What wakes it: its turn or that it has room again, and who is the one consumer.
+    /// What wakes the stream: an assignment or free capacity, and a change of the active consumer.
     fn watched(&self, view: View<'_>) -> Vec<Selection> {
         let mut keys = match self.ticket {
             Some(ticket) => vec![queue::watched(&self.queue, ticket)],
@@ -145,7 +146,7 @@ impl Consuming {
         keys.into_iter().map(Selection::Key).collect()
     }
 
-    /// Take what is there, or what it was assigned; `None`: it has a place in the line.
+    /// Receives available messages or collects assigned ones. `None` means that the consumer is now in the wait queue.
     async fn ask(
         &mut self,
         holding: &Holding<Received>,
@@ -171,7 +172,7 @@ impl Consuming {
         }
     }
 
-    /// Say whether it consumes, if that is new.
+    /// Reports that the stream has become a consumer, or its position while it waits.
     fn stand(&mut self, holding: &mut Holding<Received>) {
         let (has_one, consumer) = self.app.node.read(|store| {
             let view = store.view();
@@ -194,7 +195,7 @@ impl Consuming {
         }
     }
 
-    /// Behind the one consumer. Costs the places ahead.
+    /// The position behind the active consumer. The cost is linear in the number of waiters ahead.
     fn place(&self, consumer: Option<OneConsumer>) -> Standing {
         let blocker = |it: OneConsumer| Blocker::new(it.session, it.since, it.at);
         let ahead = self.app.node.read(|store| queue::ahead(store.view(), &self.queue, self.ticket));

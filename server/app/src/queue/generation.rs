@@ -1,4 +1,4 @@
-//! Generations of a barrier queue that everybody may read.
+//! Reads the generations of a barrier queue with broadcast delivery, where every reader gets all items.
 
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::HandOut;
@@ -12,7 +12,7 @@ use crate::rest::Woken;
 use crate::soon::Soon;
 use crate::{App, Caller, Fault};
 
-/// Items of a generation in one answer.
+/// The maximum number of a generation's items in one response.
 const ITEMS: usize = 1_000;
 
 /// A released generation.
@@ -20,15 +20,15 @@ pub struct Generation {
     pub number: u64,
     /// The first of its items.
     pub items: Vec<Item>,
-    /// There are more.
+    /// The generation has more items.
     pub more: bool,
 }
 
-/// Whether everybody gets everything. What this node knows may be of the past: a yes is looked at again, and so is a no if
-/// it is `decisive`; otherwise the log says it.
+/// Whether the queue has broadcast delivery. This node's state may be stale, so it catches up before it returns true,
+/// and before it returns false if `decisive` is set. Otherwise the state machine makes the final check.
 ///
 /// # Errors
-/// Nobody could be asked in time.
+/// The leader cannot be reached in time.
 pub async fn is_for_all(app: &App, caller: &Caller, queue: &str, decisive: bool) -> Result<bool, Fault> {
     if !hands_out(app, queue, HandOut::Broadcast) && !decisive {
         return Ok(false);
@@ -37,17 +37,18 @@ pub async fn is_for_all(app: &App, caller: &Caller, queue: &str, decisive: bool)
     Ok(hands_out(app, queue, HandOut::Broadcast))
 }
 
-/// Only what everybody gets is read behind a generation.
+/// The error for using `after` on a queue without broadcast delivery.
 #[must_use]
 pub fn not_for_all(app: &App, queue: &str) -> Fault {
     let what = "after (only with barrier.delivery=broadcast)";
     fault(&Refusal::WrongKind(config(app, queue).kind, what.into()))
 }
 
-/// A generation that everybody may read: the newest behind `after`, or the next, and the revision of the look.
+/// Reads the newest broadcast generation after `after`, or waits for the next one. Also returns the revision that was
+/// read.
 ///
 /// # Errors
-/// Nobody could be asked in time; or this node has no place for one more that waits.
+/// The leader cannot be reached in time, or this node has too many waiters.
 pub async fn read_generation(
     app: &App,
     caller: &Caller,
@@ -89,12 +90,12 @@ fn find(app: &App, queue: &str, after: u64) -> (Option<Generation>, Revision) {
     (generation, revision)
 }
 
-/// The first items of a generation, one more than an answer has, not yet read.
+/// The first items of a generation, not yet decoded. It returns one more than fits in a response.
 pub(super) fn first(view: View<'_>, queue: &str, slot: u64) -> Vec<Found> {
     queue::items(view, queue, slot, None, ITEMS + 1)
 }
 
-/// As many of them as one answer holds, and whether there are more.
+/// Decodes as many items as fit in one response, and returns whether there are more.
 pub(super) fn read(found: &[Found]) -> (Vec<Item>, bool) {
     let (mut items, mut bytes) = (Vec::new(), 0);
     for item in found.iter().take(ITEMS) {

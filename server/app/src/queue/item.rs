@@ -1,4 +1,4 @@
-//! Items of a barrier queue that somebody stands for: waited for or held until their generation is released.
+//! Sends a barrier queue item whose producer waits for, or holds the item until, the release of its generation.
 
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::HandOut;
@@ -13,52 +13,52 @@ use crate::soon::Soon;
 use crate::write::Done;
 use crate::{Admitted, App, Caller, Fault};
 
-/// One message that was sent.
+/// The result of [`send_one`].
 pub struct SentOne {
     pub sent: Sent,
-    /// How long the session is good for that the item lives with, if it lives with one.
+    /// The remaining TTL of the session that the item is attached to, if any.
     pub valid_for: Option<Span>,
 }
 
-/// What came of an item for which its producer waits.
+/// The result of [`send_and_wait`].
 pub struct Awaited {
     pub sent: Sent,
     pub sent_at: Revision,
-    /// `None`: it is no item by now, and an ordinary message waits for nothing.
+    /// `None` if the queue is no longer a barrier queue. An ordinary message has nothing to wait for.
     pub own: Option<Own>,
 }
 
-/// What came of an item that its producer holds.
+/// The result of [`hold_item`].
 pub enum HeldOrNot {
     Held(Box<Stream<HeldItem>>),
-    /// It had been sent before, and lives with nobody.
+    /// The item had already been sent, and is attached to no session.
     Not(SentOne),
 }
 
-/// An item that is released.
+/// An item whose generation has been released.
 pub struct Released {
     pub id: MessageId,
     pub generation: u64,
     pub ordinal: u64,
     pub size: u64,
-    /// Where each producer gets its own item.
+    /// Set if the queue delivers each item to its own producer.
     pub receipt: Option<Receipt>,
 }
 
-/// An item that lives as long as somebody listens.
+/// The [`HoldTarget`] for an item that exists as long as its producer stays connected.
 pub struct HeldItem {
     app: App,
     queue: Box<str>,
     id: MessageId,
     session: SessionId,
-    /// At which it was sent.
+    /// The revision at which the item was sent.
     revision: Revision,
 }
 
-/// Send one message.
+/// Sends one message.
 ///
 /// # Errors
-/// The queue does not take it.
+/// The queue rejects the message.
 pub async fn send_one(
     app: &App,
     caller: Caller,
@@ -81,11 +81,11 @@ async fn one(app: &App, caller: Caller, wanted: Send) -> Result<Done<Sent>, Faul
     })
 }
 
-/// Send an item and wait until its producer may go on with it, at most so long. It stays in any case: an error says that it
-/// may be there.
+/// Sends an item, and waits up to `wait` until its producer may process it. The item stays in the queue either way, so
+/// an error after the send has an unknown effect.
 ///
 /// # Errors
-/// Items of this queue are not given back to their producers; or the queue does not take it; or it has gone.
+/// The queue does not deliver items to their producers or rejects the item, or the item was removed.
 pub async fn send_and_wait(
     app: &App,
     caller: Caller,
@@ -94,18 +94,18 @@ pub async fn send_and_wait(
 ) -> Result<Soon<Done<Awaited>>, Fault> {
     let queue = wanted.queue.clone();
     if !hands_out(app, &queue, HandOut::Own) {
-        // A no is never of the past.
+        // Never reject because of stale state.
         app.barrier(caller.deadline).await?;
         if !hands_out(app, &queue, HandOut::Own) {
             let what = "wait (only with barrier.delivery=self)";
             return Err(fault(&Refusal::WrongKind(config(app, &queue).kind, what.into())));
         }
     }
-    // Before the item is there: a refusal leaves nothing behind.
+    // Admit the waiter before sending, so that a rejection leaves no item behind.
     let place = app.park()?;
     let done = one(app, caller, wanted).await?;
     let (sent, sent_at) = (done.outcome, done.revision);
-    // The queue may have become another since the look.
+    // The queue may have been reconfigured since the check.
     if sent.generation.is_none() && !sent.duplicate {
         return Ok(Soon::Now(done.map(|sent| Awaited { sent, sent_at, own: None })));
     }
@@ -122,7 +122,7 @@ pub async fn send_and_wait(
     })))
 }
 
-/// How the item stands when its producer may go on, it is gone, or the time is up.
+/// Waits until the producer may process the item, the item is gone, or `end`. Returns the item's state.
 async fn turn(app: &App, queue: &str, id: MessageId, end: Instant) -> Result<Own, Fault> {
     loop {
         let watches = watching(app, |view| watched(view, queue, id));
@@ -142,15 +142,15 @@ fn watched(view: View<'_>, queue: &str, id: MessageId) -> Vec<Selection> {
     queue::watched_own(view, queue, id).into_iter().map(Selection::Key).collect()
 }
 
-/// Whether the items of a queue go to these, as this node knows it.
+/// Whether a barrier queue has this delivery mode, according to this node's state.
 pub(super) fn hands_out(app: &App, queue: &str, to: HandOut) -> bool {
     config(app, queue).barrier.is_some_and(|barrier| barrier.delivery == to)
 }
 
-/// Send an item that lives as long as somebody listens, until its generation is released.
+/// Sends an item that exists as long as the client stays connected, until its generation is released.
 ///
 /// # Errors
-/// The queue does not take it.
+/// The queue rejects the item.
 pub async fn hold_item(
     app: &App,
     caller: Caller,
@@ -197,7 +197,7 @@ impl Held for HeldItem {
 
     async fn changed(&mut self) {
         let watches = watching(&self.app, |view| watched(view, &self.queue, self.id));
-        // It may have been released between the look and the registration.
+        // The item may have been released between the last update and the registration of the watches.
         let own = self.app.node.read(|store| queue::own(store.view(), &self.queue, self.id));
         if matches!(own, Own::Filling(..)) {
             watches.changed().await;
@@ -205,10 +205,10 @@ impl Held for HeldItem {
     }
 }
 
-/// Whether a queue is a barrier queue, as of now.
+/// Whether a queue is a barrier queue. The read is linearizable.
 ///
 /// # Errors
-/// Nobody could be asked in time.
+/// The leader cannot be reached in time.
 pub async fn is_barrier(app: &App, caller: &Caller, queue: &str) -> Result<bool, Fault> {
     app.barrier(caller.deadline).await?;
     Ok(config(app, queue).kind == Kind::Barrier)

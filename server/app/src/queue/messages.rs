@@ -1,4 +1,4 @@
-//! The messages of a queue, looked at without effect.
+//! Reads and lists the messages of a queue without receiving them.
 
 use coracle_recipes::queue::barrier::HandOut;
 use coracle_recipes::queue::{self, Found, Item, Kind, MessageId, Own, Receipt, Refusal, State};
@@ -9,7 +9,7 @@ use super::{config, fault};
 use crate::look::{Many, Names, Show};
 use crate::{App, Caller, Fault};
 
-/// Which messages of which queue.
+/// Selects messages of one queue.
 pub struct Messages {
     pub queue: String,
     pub state: Option<State>,
@@ -17,15 +17,15 @@ pub struct Messages {
     pub generation: Option<u64>,
 }
 
-/// One message.
+/// The result of [`read_message`].
 pub struct MessageRead {
     pub item: Item,
-    /// Of its producer, where each gets its own item and may go on with it.
+    /// The producer's receipt, if the queue delivers each item to its producer and this one may proceed.
     pub receipt: Option<Receipt>,
     pub revision: Revision,
 }
 
-/// Read one message.
+/// Reads one message.
 ///
 /// # Errors
 /// There is no such message.
@@ -44,10 +44,10 @@ pub fn read_message(app: &App, name: &str, id: MessageId) -> Result<MessageRead,
     Ok(MessageRead { item: found.read(), receipt, revision })
 }
 
-/// The queue of the dead letters of a queue.
+/// The name of a queue's dead-letter queue.
 ///
 /// # Errors
-/// Nobody could be asked in time.
+/// The leader cannot be reached in time.
 pub async fn dead_letters(app: &App, caller: &Caller, name: &str) -> Result<String, Fault> {
     app.barrier(caller.deadline).await?;
     let known = app.node.read(|store| queue::read(store.view(), name));
@@ -56,13 +56,14 @@ pub async fn dead_letters(app: &App, caller: &Caller, name: &str) -> Result<Stri
 }
 
 impl Messages {
-    /// A release moves all items of a generation in one step, whatever their number: nothing is told of each.
+    /// Checks that this selection can be watched. A release moves all items of a generation in one step, without an
+    /// event for each item.
     ///
     /// # Errors
-    /// These messages cannot be followed.
+    /// The selection cannot be watched.
     pub async fn may_be_followed(&self, app: &App, caller: &Caller) -> Result<(), Fault> {
         if self.generation.is_some() {
-            let why = "not together with watch: a released generation only shrinks";
+            let why = "cannot be combined with watch, because a released generation only shrinks";
             return Err(Fault::argument("generation", why));
         }
         if self.state == Some(State::Ready) {
@@ -70,17 +71,17 @@ impl Messages {
         }
         match self.state {
             Some(State::Held) => {
-                Err(Fault::argument("state", "held items are not followed: watch all messages"))
+                Err(Fault::argument("state", "held items cannot be watched; watch all messages instead"))
             }
             Some(State::Ready) if config(app, &self.queue).kind == Kind::Barrier => {
-                let why = "items become ready by generations: watch all messages of a barrier queue";
+                let why = "the ready items of a barrier queue cannot be watched, because a whole generation becomes ready at once; watch all messages instead";
                 Err(Fault::argument("state", why))
             }
             _ => Ok(()),
         }
     }
 
-    /// How they are read, in the words of `say`.
+    /// A lister for these messages. `say` converts each one.
     pub fn many<B: 'static>(
         &self,
         say: fn(Found) -> B,
@@ -93,7 +94,7 @@ impl Messages {
         Many { names: self.positions(), show, whole: None }
     }
 
-    /// The positions behind a position.
+    /// Lists the positions of the messages after a given position.
     fn positions(&self) -> impl Names + 'static {
         let (queue, state, generation) = (self.queue.clone(), self.state, self.generation);
         move |view: View<'_>, after: Option<&str>, limit: usize| {
@@ -112,7 +113,7 @@ impl Messages {
     }
 }
 
-/// Positions in a cursor are text.
+/// Encodes a position as text for a cursor.
 fn hex(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {

@@ -1,4 +1,4 @@
-//! For operators: configure, pause, control, delete, purge, redrive, transfer.
+//! Administrative operations on queues: configure, pause, control, delete, purge, redrive and transfer.
 
 use std::time::Duration;
 
@@ -12,38 +12,38 @@ use super::{QUEUES, Shown, fault, moved};
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// What became of a configuration.
+/// The result of [`configure`].
 pub struct Configured {
-    /// There was none before.
+    /// The queue had no configuration before.
     pub is_new: bool,
     pub queue: Shown,
 }
 
-/// What became of the generation that was signalled, opened or broken.
+/// The result of [`control`]: the generation that was signaled, opened or broken.
 pub struct Controlled {
     pub generation: u64,
-    /// It is released by that.
+    /// This request released the generation.
     pub is_released: bool,
-    /// Its items.
+    /// The number of items in the generation.
     pub count: u64,
-    /// Nothing is delivered, released or not.
+    /// The queue is paused, so nothing is delivered even if the generation is released.
     pub is_paused: bool,
 }
 
-/// Which dead letters to bring back, and how fast.
+/// Which dead letters to requeue, and how fast.
 pub struct Redrive {
     pub queue: Box<str>,
-    /// Not to the queues they died in, but to this one.
+    /// Send them to this queue instead of the queues that they came from.
     pub to: Option<Box<str>>,
-    /// So many a second.
+    /// Messages per second.
     pub rate: Option<u64>,
     pub most: u64,
 }
 
-/// Configure a queue.
+/// Configures a queue.
 ///
 /// # Errors
-/// It cannot be so as long as there is something in it.
+/// The change is not possible while the queue has messages.
 pub async fn configure(
     app: &App,
     caller: Caller,
@@ -54,17 +54,17 @@ pub async fn configure(
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
         let Outcome::Configured(is_new) = outcome else { return Err(Fault::odd(&outcome)) };
-        // It may have been deleted since: what was done is what is answered.
+        // The queue may have been deleted since. The response still describes what this request did.
         let fresh = || Shown { statistics: Statistics::fresh(name, config), progress: None, consumers: None };
         let queue = app.node.read(|store| QUEUES.in_list(store.view(), name));
         Ok(Configured { is_new, queue: queue.unwrap_or_else(fresh) })
     })
 }
 
-/// Take messages and deliver none, or go on.
+/// Pauses or resumes a queue. A paused queue accepts messages but delivers none.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn pause(app: &App, caller: Caller, name: &str, paused: bool) -> Result<Done<()>, Fault> {
     app.run(caller, Operation::Pause(name.into(), paused)).await?.and_then(nothing)
 }
@@ -76,10 +76,10 @@ fn nothing(outcome: Outcome) -> Result<(), Fault> {
     }
 }
 
-/// Signal, open or break the generation that fills.
+/// Signals, opens or breaks the current generation of a barrier queue.
 ///
 /// # Errors
-/// It is no barrier queue, or somebody else's to control.
+/// The queue is not a barrier queue, or the caller does not hold the claim that controls it.
 pub async fn control(app: &App, caller: Caller, control: Control) -> Result<Done<Controlled>, Fault> {
     let name = control.queue.clone();
     let done = app.run(caller, Operation::Control(control)).await?;
@@ -92,10 +92,10 @@ pub async fn control(app: &App, caller: Caller, control: Control) -> Result<Done
     })
 }
 
-/// Make another session the one consumer: how long that is good for.
+/// Makes another session the active consumer. Returns that session's remaining TTL.
 ///
 /// # Errors
-/// The session is not the one consumer.
+/// The session `from` is not the active consumer.
 pub async fn transfer(
     app: &App,
     caller: Caller,
@@ -107,7 +107,7 @@ pub async fn transfer(
     Ok(done.map(|()| valid_for))
 }
 
-/// Delete a queue with its messages, those in flight too, and its configuration: how many messages.
+/// Deletes a queue with its configuration and all messages, including those in flight. Returns the number of messages.
 ///
 /// # Errors
 /// There is no such queue.
@@ -119,7 +119,8 @@ pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<Done<u64>, 
     Ok(moved(done)?.map(|(deleted, _)| deleted))
 }
 
-/// In a log of level 1, which knows no other way: first the configuration, so that a refusal finds everything there.
+/// Deletes a queue at feature level 1, which has no single operation for it. The configuration is deleted first, so
+/// that a rejection leaves everything in place.
 async fn delete_in_parts(app: &App, caller: Caller, name: &str) -> Result<Done<u64>, Fault> {
     app.barrier(caller.deadline).await?;
     let known = app.node.read(|store| queue::read(store.view(), name));
@@ -130,16 +131,16 @@ async fn delete_in_parts(app: &App, caller: Caller, name: &str) -> Result<Done<u
     purge_in_slices(app, &caller, 1, name, true).await
 }
 
-/// Remove what was sent before now, with `in_flight` also what is in flight: how many messages.
+/// Removes all messages sent before now. Messages in flight are included only with `in_flight`. Returns their number.
 ///
 /// # Errors
-/// What can go wrong with any change.
+/// The write fails (see [`App::write`]).
 pub async fn purge(app: &App, caller: Caller, name: &str, in_flight: bool) -> Result<Done<u64>, Fault> {
     app.barrier(caller.deadline).await?;
     purge_in_slices(app, &caller, 0, name, in_flight).await
 }
 
-/// A slice an entry, the first of them with this part of the client's key.
+/// Purges one batch per log entry. The first entry uses part number `first` of the client's idempotency key.
 async fn purge_in_slices(
     app: &App,
     caller: &Caller,
@@ -162,7 +163,7 @@ async fn purge_in_slices(
     Ok(all)
 }
 
-/// Bring dead letters back: how many.
+/// Requeues dead letters. Returns their number.
 ///
 /// # Errors
 /// There is no such queue.
@@ -171,7 +172,7 @@ pub async fn redrive(app: &App, caller: Caller, wanted: Redrive) -> Result<Done<
     let mut all = Done { revision: Revision(0), replayed: false, outcome: 0 };
     let (begun, mut after) = (Instant::now(), None);
     for part in 0.. {
-        // Ten slices a second, or as large ones as there are.
+        // With a rate, use ten batches per second. Otherwise use the largest batches.
         let slice = rate.map_or(SLICE as u64, |rate| rate.div_ceil(10));
         let slice = slice.min(SLICE as u64).min(most - all.outcome);
         let slice = u32::try_from(slice).unwrap_or(1);
@@ -182,7 +183,7 @@ pub async fn redrive(app: &App, caller: Caller, wanted: Redrive) -> Result<Done<
                 after = next;
                 (count, next.is_some())
             }
-            // Of a log of level 1.
+            // The outcome at feature level 1.
             Outcome::Moved(count, more) => (count, more),
             other => return Err(Fault::odd(&other)),
         };

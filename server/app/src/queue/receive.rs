@@ -1,8 +1,8 @@
-//! ② Receiving: at once, or after a wait in the line of receivers.
+//! Receives messages from a queue, immediately or after waiting in the queue of receivers.
 //!
-//! A receiver that waits has a place in the replicated line. What it is assigned it collects by an entry of its own before
-//! it answers: so nothing is lost if it dies in between, and nothing is delivered twice if the call is retried with its
-//! idempotency key.
+//! A waiting receiver has a position in a replicated wait queue. Before it responds, it collects its assigned messages
+//! with a separate log entry. So nothing is lost if it dies in between, and nothing is delivered twice if the request
+//! is retried with its idempotency key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,34 +25,34 @@ use crate::withdrawal::Undo;
 use crate::write::Done;
 use crate::{App, Caller, Fault, draw_session};
 
-/// A receive as a claim: what is granted are messages.
+/// A receive request as a [`Claim`] whose grant is the delivered messages.
 pub struct Receive {
     asked: queue::Receive,
-    /// Its place in the line, once it has one.
+    /// The receiver's ticket, once it is in the wait queue.
     ticket: Option<Ticket>,
-    /// The session that is opened for its messages to depend on, if it names none.
+    /// The private session that the deliveries are attached to, if the request names no session.
     private: Option<OpenSession>,
-    /// Which of the receipts it came with were current.
+    /// Which of the receipts that the request acknowledged were current.
     acked: Vec<bool>,
 }
 
-/// What a receiver gets. Nothing is no fault.
+/// The result of [`receive`]. An empty result is not an error.
 #[derive(Default)]
 pub struct Received {
     pub delivered: Delivered,
-    /// How long the session is good for that the messages depend on, if they depend on one.
+    /// The remaining TTL of the session that the deliveries are attached to, if any.
     pub valid_for: Option<Span>,
-    /// How long the request had been here when their time began, or less.
+    /// A lower bound on the time between the request's arrival and the start of the visibility timeout.
     pub waited: Duration,
-    /// The items of the generations for which a message stands, the first of each.
+    /// For each message that represents a whole generation, the first items of that generation.
     pub batches: BTreeMap<u64, Vec<Item>>,
 }
 
-/// Receive messages: what there is, or what comes while the caller waits. Who waits without a session gets one for its
-/// place in the line.
+/// Receives the available messages, or those that arrive during the wait. A client that waits without a session gets a
+/// private one for its position in the wait queue.
 ///
 /// # Errors
-/// It may not receive in this way, or something else goes wrong.
+/// The queue does not allow this kind of receive, or the write fails.
 pub async fn receive(
     app: &App,
     caller: Caller,
@@ -79,7 +79,7 @@ pub async fn receive(
 
 fn received(app: &App, queue: &str, done: Done<Claimed<Receive>>) -> Done<Received> {
     let Done { revision, replayed, outcome } = done;
-    // Nobody can ask for a place to be kept.
+    // A receive request cannot keep its position, so this does not happen.
     let Claimed::Granted(delivered, valid) = outcome else {
         return Done { revision, replayed, outcome: Received::default() };
     };
@@ -88,13 +88,13 @@ fn received(app: &App, queue: &str, done: Done<Claimed<Receive>>) -> Done<Receiv
     Done { revision, replayed, outcome }
 }
 
-/// The generation for which a message stands, if it stands for one.
+/// The generation that a message represents, if it represents one.
 fn batch_of(message: &Delivery) -> Option<u64> {
     message.place.as_ref().filter(|place| place.role == Role::Batch).map(|place| place.generation)
 }
 
 impl Received {
-    /// With the items that this node knows.
+    /// Adds the items of batch messages from this node's state.
     pub(super) fn at_hand(app: &App, queue: &str, delivered: Delivered) -> Self {
         let first = |number| {
             let found = app.node.read(|store| {
@@ -108,12 +108,12 @@ impl Received {
     }
 }
 
-/// The terms of one that waits through this node.
+/// Records in the terms that the receiver waits through this node.
 pub(super) fn through(app: &App, terms: Terms) -> Terms {
     Terms { node: app.knows_claims().then(|| app.id()), ..terms }
 }
 
-/// Gives messages back as if nobody had had them.
+/// The operation that requeues messages without counting their delivery.
 pub(super) fn uncounted(queue: Box<str>, receipts: Vec<Receipt>) -> Operation {
     Operation::Nack(Receipts { queue, receipts, all: false }, Nack { uncounted: true, ..Nack::default() })
 }
@@ -122,8 +122,8 @@ fn receipt(message: &Delivery) -> Receipt {
     Receipt { id: message.id, delivery: message.delivery }
 }
 
-/// What gives back what a receive (or a collection) got whose caller is gone: it leaves neither a ghost in the line nor a
-/// message that waits for its visibility to end. A session that was opened for it alone goes too.
+/// Builds the undo for a receive or collection whose client has disconnected. It leaves neither an orphaned waiter nor
+/// a message that stays hidden until its visibility timeout. A private session is closed too.
 pub(super) fn give_back(queue: Box<str>, is_private: bool) -> GiveBack {
     Box::new(move |outcome| {
         let recipes::Outcome::Queue(outcome) = outcome else { return None };
@@ -156,13 +156,13 @@ impl Claim for Receive {
         if !self.asked.terms.at_most_once {
             return Some(give_back);
         }
-        // Such messages cannot go back. Only a retry can still have them.
+        // At-most-once messages cannot be requeued. Only a retry can still get them.
         Some(Box::new(|outcome| {
             give_back(outcome).filter(|_| matches!(outcome, recipes::Outcome::Queue(Outcome::Waiting(..))))
         }))
     }
 
-    /// Its ticket is its own, and so are its receipts.
+    /// A ticket and its receipts belong to one request, so nothing is shared.
     fn stakes(&self, _: SessionId) -> Stakes {
         Vec::new()
     }
@@ -177,7 +177,7 @@ impl Claim for Receive {
         !delivered.messages.is_empty()
     }
 
-    /// In line, it collects what it was assigned.
+    /// Once the receiver has a ticket, it collects what was assigned to it.
     fn operation(&self) -> recipes::Operation {
         match self.ticket {
             Some(ticket) => Operation::Collect(self.asked.queue.clone(), ticket).into(),
@@ -186,7 +186,7 @@ impl Claim for Receive {
     }
 
     fn withdrawal(&self, _: SessionId) -> recipes::Operation {
-        // Where it has none there is nothing to leave.
+        // Without a ticket, this is a no-op.
         let ticket = self.ticket.unwrap_or(Ticket { revision: Revision(0), number: 0 });
         Operation::Leave(self.asked.queue.clone(), ticket).into()
     }
@@ -204,7 +204,8 @@ impl Claim for Receive {
             recipes::Outcome::Queue(Outcome::Waiting(ticket, session, acked)) => {
                 self.ticket = Some(ticket);
                 if self.private.is_some() {
-                    // As a queue's one consumer it outlives its place, and another one would wait behind it.
+                    // As the active consumer, the session outlives its position, and a new session would wait behind
+                    // it.
                     self.asked.attach = Attach::Session(session);
                 }
                 if !acked.is_empty() {
@@ -227,7 +228,8 @@ impl Claim for Receive {
             .collect()
     }
 
-    /// Out of the line, it has been assigned something, or has lost its place: that the log knows.
+    /// A receiver that has left the wait queue was either assigned messages or lost its position. The next proposal
+    /// tells which.
     fn poll(&mut self, store: &Store, session: SessionId, _: Option<&Key>) -> TurnOf<Self> {
         let turn = self.ticket.map(|ticket| queue::turn(store.view(), &self.asked.queue, ticket));
         if turn == Some(queue::Turn::Waiting) { Turn::Waiting(session) } else { Turn::Gone }
@@ -237,7 +239,7 @@ impl Claim for Receive {
         delivered.session.unwrap_or(SessionId(0))
     }
 
-    /// How many are ahead is not counted: nobody is told.
+    /// The position is not computed, because it is never reported.
     fn standing(&self, session: &SessionId) -> Standing {
         Standing { session: *session, position: 1, blockers: Vec::new(), closed_until: None }
     }
@@ -259,7 +261,7 @@ impl Claim for Receive {
         refused.code == Code::SessionExpired && (self.ticket.is_some() || tried_its_old_session)
     }
 
-    /// The receipts that it came with are settled, and its own session may have gone with its last place.
+    /// The request's receipts are already settled, and its private session may have ended with its last position.
     fn begin_anew(&mut self, app: &App) {
         if self.ticket.take().is_none()
             && let Some(open) = &self.private

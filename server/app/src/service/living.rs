@@ -1,4 +1,4 @@
-//! An instance says that it lives and how it does, and its callers what they met. Only what is new goes into the log.
+//! Handles heartbeats from instances and call reports from their clients. Only new information is written to the log.
 
 use coracle_api::Span;
 use coracle_raft::node::RenewError;
@@ -11,13 +11,13 @@ use crate::refusal::session_expired;
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// Renew the session of an instance, and take in what it says of itself.
+/// Renews an instance's session, and records changes to its status, weight or load.
 ///
 /// # Errors
-/// It is gone, or was registered anew; or its session has ended.
+/// The instance is gone or was replaced by a newer registration, or its session has ended.
 pub async fn renew(app: &App, caller: Caller, named: &Named, news: News) -> Result<Done<Shown>, Fault> {
     let (received, deadline) = (caller.received, caller.deadline);
-    // The session that this node knows of is renewed while it catches up; a guard is judged before anything counts.
+    // Renew the locally known session while the node catches up, unless guards have to be checked first.
     let known = app.node.read(|store| alive(store, named)).ok().and_then(|it| it.session());
     let known = known.filter(|it| caller.guards.is_empty() && app.may_keep(&caller.principal, *it));
     let early = async {
@@ -27,7 +27,8 @@ pub async fn renew(app: &App, caller: Caller, named: &Named, news: News) -> Resu
     let (found, early) = tokio::join!(app.node.unless_cut_off(find(app, named, deadline)), early);
     let (mut instance, mut revision) = found?;
     if instance.session().is_some_and(|it| !app.may_keep(&caller.principal, it)) {
-        let detail = "the session of the instance holds more than its owner or the caller may have";
+        let detail =
+            "the instance's session holds something that its owner or the caller has no permission for";
         return Err(Fault::new(coracle_api::Code::PermissionDenied, detail));
     }
     if !caller.guards.is_empty() || says(&instance, &news) {
@@ -47,14 +48,14 @@ pub async fn renew(app: &App, caller: Caller, named: &Named, news: News) -> Resu
     Ok(Done { revision, replayed: false, outcome: Shown { instance, valid_for } })
 }
 
-/// Whether there is anything in it that the log does not know.
+/// Whether the heartbeat differs from the stored instance.
 fn says(instance: &Instance, news: &News) -> bool {
     news.status.is_some_and(|status| status != instance.told)
         || news.weight.is_some_and(|weight| weight != instance.description.weight)
         || (news.load.is_some() && news.load != instance.load)
 }
 
-/// Renew the session of an instance. If it has ended, the instance may have got another one meanwhile, or be gone.
+/// Renews an instance's session. If that has ended, the instance may have a new session by now, or be gone.
 async fn renewed(
     app: &App,
     named: &Named,
@@ -82,13 +83,13 @@ async fn renewed(
     }
 }
 
-/// Tell how a call of an instance went.
+/// Records whether a call to an instance succeeded.
 ///
 /// # Errors
-/// It is gone, or was registered anew.
+/// The instance is gone, or was replaced by a newer registration.
 pub async fn report(app: &App, caller: Caller, named: Named, well: bool) -> Result<Done<Instance>, Fault> {
     if well && caller.guards.is_empty() {
-        // The rule, and it says nothing new: not worth an entry.
+        // A success is the common case and usually changes nothing, so it needs no log entry.
         let (instance, revision) = find(app, &named, caller.deadline).await?;
         if !app.node.read(|store| service::is_reported(store.view(), &named.service, &named.id)) {
             return Ok(Done { revision, replayed: false, outcome: instance });
@@ -104,8 +105,8 @@ async fn change(app: &App, caller: Caller, operation: Operation) -> Result<Done<
     })
 }
 
-/// The instance that is meant, alive, and the revision that shows it. It may have been replaced or removed through another
-/// node a moment ago.
+/// Reads the live instance and the current revision. It catches up first, because the instance may have just been
+/// replaced or removed through another node.
 async fn find(app: &App, named: &Named, deadline: Instant) -> Result<(Instance, Revision), Fault> {
     app.barrier(deadline).await?;
     let (found, ended, revision) = app.node.read(|store| {
@@ -122,7 +123,8 @@ async fn find(app: &App, named: &Named, deadline: Instant) -> Result<(Instance, 
     }
 }
 
-/// How an instance that is gone went, while history remembers: who drained or removed it does not want it back.
+/// Why an instance is gone, if the history still shows it. An instance that was drained or deregistered on purpose
+/// should not register again.
 fn ended(store: &Store, named: &Named) -> Option<&'static str> {
     let (.., event) = store.key_history(&service::key(&named.service, &named.id)).next()?;
     let (_, was, None) = service::told(event)? else { return None };

@@ -1,8 +1,8 @@
-//! The pools that picks come from: one a service and filter that is asked for, following the history.
+//! Caches the pools from which instances are picked: one per requested service and filter, updated from the history.
 //!
-//! A pool is built once, then only what has changed is read. Round-robin cursors live here, so they are this node's own.
-//! Nobody waits for a pool but who picks from it: what is many is taken from the state in slices, and laid out by another
-//! thread than the one that serves.
+//! A pool is built once, and then only reads changes. Round-robin cursors are stored here, so each node has its own.
+//! Only requests that pick from a pool wait for it: a large service is read from the state in batches, and its pool is
+//! built on another thread.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,16 +15,16 @@ use futures::FutureExt;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-/// Pools kept; the one that was not asked for longest makes room.
+/// The maximum number of cached pools. The least recently used one is evicted.
 const POOLS: usize = 256;
-/// Reading a change costs so much less than reading an instance.
+/// Reading an instance costs as much as reading this many changes.
 const CHANGES_AN_INSTANCE: u64 = 16;
-/// Catching up is always tried over so many changes.
+/// A pool that is at most this many changes behind is always updated instead of rebuilt.
 const CHANGES: u64 = 4096;
-/// Instances or changes taken under one hold of the state's lock.
+/// The number of instances or changes read per acquisition of the state lock.
 const SLICE: usize = 1024;
 
-/// See the module.
+/// The cached pools, by service and filter.
 #[derive(Default)]
 pub struct Pools(Mutex<BTreeMap<(String, Filter), Kept>>);
 
@@ -33,7 +33,7 @@ struct Kept {
     used: Instant,
 }
 
-/// A pool with the revision it shows.
+/// A pool, and the revision that it reflects.
 struct Followed {
     service: String,
     filter: Filter,
@@ -41,13 +41,13 @@ struct Followed {
     prefix: Vec<u8>,
     watch: Watch,
     revision: Revision,
-    /// It has to get this far by reading, whatever the watch says. A caller may hang up in the middle of that.
+    /// The pool must read the history up to here, whatever the watch reports. A canceled request can interrupt that.
     owed: Revision,
     cursor: u64,
     clock: Clock,
 }
 
-/// Log time between entries, near enough for a slow start.
+/// Estimates the log time between entries, precisely enough for slow start.
 struct Clock {
     seen: Timestamp,
     at: Instant,
@@ -66,7 +66,7 @@ impl Clock {
 }
 
 impl Pools {
-    /// Pick from what this node knows; also the revision that shows.
+    /// Picks instances from this node's state. Also returns the revision that the pool reflects.
     pub async fn pick(
         &self,
         node: &Node,
@@ -87,13 +87,13 @@ impl Pools {
         (picked, followed.revision)
     }
 
-    /// Healthy instances that the filter admits, and the revision that shows.
+    /// Counts the healthy instances that match the filter. Also returns the revision that the pool reflects.
     pub async fn healthy(&self, node: &Node, service: &str, filter: &Filter) -> (u64, Revision) {
         let followed = self.followed(node, service, filter).await;
         (followed.pool.healthy() as u64, followed.revision)
     }
 
-    /// The pool, caught up.
+    /// Locks the pool and brings it up to date.
     async fn followed(&self, node: &Node, service: &str, filter: &Filter) -> OwnedMutexGuard<Followed> {
         let key = (service.to_owned(), filter.clone());
         let known = {
@@ -111,7 +111,7 @@ impl Pools {
         let followed = Followed::new(node, service, filter).await;
         let absent = followed.pool.is_empty();
         let followed = Arc::new(tokio::sync::Mutex::new(followed));
-        // Names that nobody has registered take no place.
+        // Empty pools are not cached, so unregistered names cannot fill the cache.
         if !absent {
             self.keep(key, followed.clone());
         }
@@ -136,17 +136,17 @@ impl Followed {
         let (pool, taken) = laid_out(node, service, filter).await;
         let (service, filter) = (service.to_owned(), filter.clone());
         let clock = Clock { seen: taken.seen, at: Instant::now() };
-        // Not all nodes begin with the same instance.
+        // Start at a random instance, so that nodes do not all pick the same one first.
         let cursor = world::random();
         let revision = taken.revision;
         Self { service, filter, pool, prefix, watch, revision, owed: revision, cursor, clock }
     }
 
-    /// Show what this node knows.
+    /// Brings the pool up to this node's revision.
     async fn catch_up(&mut self, node: &Node) {
         let revision = node.read(Store::revision);
-        // Watchers are told one after the other, then the revision is announced. Only after that a silent watch means that
-        // nothing has changed: whoever asks here may have been told first.
+        // Watchers are notified one by one, and then the revision is announced. Only after that does a silent watch
+        // mean that nothing has changed: this request's client may have been notified first.
         let is_announced =
             node.wait_revision(revision, Instant::now()).now_or_never().is_some_and(|it| it.is_ok());
         let is_silent = self.watch.changed().now_or_never().is_none();
@@ -154,7 +154,7 @@ impl Followed {
             self.revision = self.revision.max(revision);
             return;
         }
-        // What the watch has told is not told again, and may be newer than the revision above.
+        // The watch reports a change only once, and that change may be newer than the revision above.
         self.owed = node.read(Store::revision);
         while self.revision < self.owed {
             let Some(changes) = self.changes(node) else {
@@ -171,7 +171,7 @@ impl Followed {
         }
     }
 
-    /// What has changed next; `None` if that is too much, or history is too short for it.
+    /// The next batch of changes. `None` if rebuilding is cheaper, or the changes are compacted.
     fn changes(&self, node: &Node) -> Option<Vec<Arc<Change>>> {
         let few = CHANGES + CHANGES_AN_INSTANCE * self.pool.len() as u64;
         node.read(|store| {
@@ -197,21 +197,21 @@ impl Followed {
     }
 }
 
-/// The instances of a service as of a revision, as they are stored.
+/// The undecoded instances of a service at one revision.
 pub struct Taken {
     pub rows: Vec<Row>,
-    /// If it has any of its own.
+    /// `None` if the service uses the default settings.
     pub settings: Option<Settings>,
     pub revision: Revision,
-    /// Log time then.
+    /// The log time at that revision.
     seen: Timestamp,
 }
 
-/// Take all instances of a service, a slice at a time.
+/// Reads all instances of a service, in batches.
 pub async fn take(node: &Node, service: &str) -> Taken {
     match take_in_slices(node, service, SLICE).await {
         Ok(taken) => taken,
-        // History is so short that it ended meanwhile.
+        // The revision was compacted between two batches, so read everything at once.
         Err(_) => loop {
             if let Ok(taken) = take_in_slices(node, service, usize::MAX).await {
                 return taken;
@@ -241,7 +241,7 @@ async fn take_in_slices(node: &Node, service: &str, slice: usize) -> Result<Take
     Ok(taken)
 }
 
-/// A pool of all instances. To lay out ten thousand takes twenty milliseconds.
+/// Builds a pool of all instances on another thread. Ten thousand instances take twenty milliseconds.
 async fn laid_out(node: &Node, service: &str, filter: &Filter) -> (Pool, Taken) {
     let mut taken = take(node, service).await;
     let (rows, filter) = (std::mem::take(&mut taken.rows), filter.clone());

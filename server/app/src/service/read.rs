@@ -1,4 +1,4 @@
-//! Reading services: their instances, filtered; once enough are well; and whom to call next.
+//! Reads services: lists and filters instances, waits until enough are healthy, and picks one to call.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use crate::look::{Many, Names, One, Show, one_or};
 use crate::soon::Soon;
 use crate::{App, Fault};
 
-/// Services looked up at once; and instances that are read without letting others have their turn.
+/// The number of services read per batch, and the most instances that are decoded on the serving thread.
 const FEW: usize = 64;
 
-/// The instances of a service that a reader asked for.
+/// The instances of a service that match a request's filter.
 pub struct Instances {
     /// Not decoded: a decoded instance with many labels takes twenty times the memory.
     rows: Vec<Row>,
@@ -25,9 +25,9 @@ pub struct Instances {
     pub has_permanent: bool,
     /// How many of them are healthy.
     pub healthy: usize,
-    /// Fewer are than `protect` asks for, so the others are not left out.
+    /// Fewer instances are healthy than `protect` requires, so unhealthy ones are included.
     pub degraded: bool,
-    /// If the service has any of its own.
+    /// `None` if the service uses the default settings.
     pub settings: Option<Settings>,
 }
 
@@ -72,7 +72,7 @@ impl Instances {
     }
 }
 
-/// The instances of a service that a filter admits; `None` if there is no such service.
+/// Reads the instances of a service that match a filter. `None` if there is no such service.
 pub async fn read(app: &App, name: &str, filter: Filter) -> One<Option<Instances>> {
     let taken = take(&app.node, name).await;
     let (revision, is_crowd) = (taken.revision, taken.rows.len() > FEW);
@@ -86,8 +86,8 @@ pub async fn read(app: &App, name: &str, filter: Filter) -> One<Option<Instances
     One { shown, revision, is_crowd }
 }
 
-/// The same of all services whose names start with `prefix`, each with its name, and a revision that all of them
-/// show at least.
+/// Like [`read`], for all services whose names start with `prefix`. Each result is at least as new as the returned
+/// revision.
 pub async fn all(app: &App, prefix: &str, filter: &Filter) -> (Vec<(String, Instances)>, Revision) {
     let revision = app.revision();
     let (mut found, mut last) = (Vec::new(), None::<String>);
@@ -110,7 +110,7 @@ pub async fn all(app: &App, prefix: &str, filter: &Filter) -> (Vec<(String, Inst
     }
 }
 
-/// The instances of a service, or the one of that id, that a filter admits: as they are listed, in the words of `say`.
+/// A lister for the instances of a service that match a filter, or only for the instance `id`. `say` converts each one.
 pub fn instances<B>(
     name: String,
     id: Option<String>,
@@ -126,10 +126,10 @@ pub fn instances<B>(
     Many { names: one_or(id, ids), show, whole: None }
 }
 
-/// One instance.
+/// Reads one instance.
 ///
 /// # Errors
-/// There is none of that id.
+/// There is no such instance.
 pub async fn instance(app: &App, name: &str, id: &str) -> Result<(Shown, Revision), Fault> {
     let (found, revision) =
         app.node.read(|store| (service::instance(store.view(), name, id), store.revision()));
@@ -144,10 +144,10 @@ pub async fn instance(app: &App, name: &str, id: &str) -> Result<(Shown, Revisio
     Ok((Shown { instance, valid_for: valid_for.map(Span::from) }, revision))
 }
 
-/// Wait until so many healthy instances are there that a filter admits; `None` if they are not by `end`.
+/// Waits until at least `min` healthy instances match a filter. `None` if that has not happened by `end`.
 ///
 /// # Errors
-/// The node stops, or has no place for one more that waits.
+/// The node is shutting down, or has too many waiters.
 pub async fn wait(
     app: &App,
     name: &str,
@@ -157,7 +157,7 @@ pub async fn wait(
 ) -> Result<Soon<(Option<()>, Revision)>, Fault> {
     let selection = SERVICES.selection(name)?;
     if (Filter { healthy: false, ..filter.clone() }).is_empty() {
-        // That is counted already.
+        // The state already has the count for an empty filter.
         let name = name.to_owned();
         let enough = move |store: &Store| {
             let census = service::read(store.view(), &name);
@@ -177,10 +177,10 @@ pub async fn wait(
     Ok(app.find_with(selection, end, enough).await)
 }
 
-/// Whom to call next; if there is nobody, until `end` whoever comes.
+/// Picks the instances to call. If there is none and `end` is set, it waits for one until then.
 ///
 /// # Errors
-/// There is nobody.
+/// There is no healthy instance.
 pub async fn pick(
     app: &App,
     name: &str,
@@ -206,19 +206,22 @@ pub async fn pick(
 
 fn somebody(name: &str, (picked, revision): (Picked, Revision)) -> Result<(Picked, Revision), Fault> {
     if picked.candidates.is_empty() {
-        let fault = Fault::new(Code::NoHealthyInstance, format!("nobody to call service={name}"));
+        let fault = Fault::new(
+            Code::NoHealthyInstance,
+            format!("the service has no healthy instance that matches the request service={name}"),
+        );
         return Err(fault.with("service", name).at_revision(revision));
     }
     Ok((picked, revision))
 }
 
-/// There is no such service.
+/// The `service_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> Fault {
     Fault::new(Code::ServiceNotFound, format!("no such service service={name}")).with("service", name)
 }
 
-/// What changes when one instance does.
+/// What to watch for one instance.
 #[must_use]
 pub fn changes_of(name: &str, id: &str) -> Selection {
     Selection::Key(service::key(name, id))

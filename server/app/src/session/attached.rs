@@ -1,4 +1,5 @@
-//! What hangs on a session, of all families, and what was taken from it. The recipes tell; nothing here knows them.
+//! Lists what is attached to a session, across all resource types, and what the session has lost. The recipes describe
+//! their own keys, so this module does not depend on their layout.
 
 use coracle_recipes::{self as recipes, Described, Walk, lock, lock::Mode};
 use coracle_store::{Cause, Event, Family, Key, Principal, Revision, SessionId, Store, View};
@@ -7,13 +8,14 @@ use crate::App;
 use crate::access::Sight;
 use crate::refusal::key_text;
 
-/// Registrations anybody may remove, without a word to the session: that they are gone is news to it.
+/// Resource types whose entries any client may remove without naming the session, so the session is told of the
+/// removal.
 const REGISTRATIONS: [&str; 2] = ["services", "groups"];
 
-/// Places counted under one hold of the state's lock.
+/// The number of wait queue positions counted per acquisition of the state lock.
 const ROWS: usize = 1024;
 
-/// What hangs on a session.
+/// Everything attached to a session.
 #[derive(Default)]
 pub struct Attached {
     pub holds: Vec<Hold>,
@@ -23,39 +25,39 @@ pub struct Attached {
     pub keys: Vec<Key>,
 }
 
-/// What a session holds with a token.
+/// Something that a session holds with a fencing token.
 pub struct Hold {
     pub what: Described,
-    /// Of a lock.
+    /// Set for a lock.
     pub mode: Option<Mode>,
 }
 
-/// A line that a session stands in.
+/// A wait queue that a session is in.
 pub struct Wait {
     pub what: Described,
-    /// 1 is next. Places are counted by themselves: see [`App::count_places`].
+    /// Position 1 is next. Positions are computed separately, by [`App::count_positions`].
     pub position: u64,
     key: Key,
 }
 
-/// What was taken from a session after a revision, as far as history tells.
+/// What a session has lost since a revision, as far as the history shows.
 pub struct Lost {
-    /// Nothing after this revision is missing.
+    /// The list is complete for all changes after this revision.
     pub after: Revision,
     /// Up to and including this revision.
     pub revision: Revision,
     pub items: Vec<Taken>,
 }
 
-/// Something that a living session no longer has without having given it back.
+/// Something that a live session no longer has, although it did not release it.
 pub struct Taken {
     pub what: Described,
-    /// `broken`, `deleted`, `removed`, `taken`
+    /// One of `broken`, `deleted`, `removed` and `taken`.
     pub reason: &'static str,
     pub revision: Revision,
 }
 
-/// Everything that hangs on a session.
+/// Lists everything attached to a session.
 pub fn attached(view: View<'_>, id: SessionId) -> Attached {
     let mut found = Attached { holds: holds(view, id), ..Attached::default() };
     for key in view.attached(id) {
@@ -76,7 +78,7 @@ pub fn attached(view: View<'_>, id: SessionId) -> Attached {
 }
 
 impl Attached {
-    /// Count the places of a few waits at once.
+    /// Computes the positions of the waits in one pass. Use it only for a few waits.
     pub fn count_places(&mut self, view: View<'_>) {
         for Wait { position, key, .. } in &mut self.waits {
             *position = Walk::default().position(view, key, &mut usize::MAX.clone()).unwrap_or(1);
@@ -85,13 +87,13 @@ impl Attached {
 }
 
 impl App {
-    /// Count the places of waits as of a revision. That costs the places ahead in their lines, each once.
+    /// Computes the positions of waits at a revision, in batches. Each waiter ahead of them is visited once.
     pub(super) async fn count_places(&self, at: Revision, mut waits: Vec<&mut Wait>) {
         waits.sort_unstable_by(|one, other| other.key.cmp(&one.key));
         let mut walk = Walk::default();
         while !waits.is_empty() {
             self.node.read(|store| {
-                // If history is shorter than this takes, they are counted as they are now.
+                // If the revision has been compacted meanwhile, use the current positions.
                 let view = store.view_at(at).unwrap_or_else(|_| store.view());
                 let mut rows = ROWS;
                 while let Some(wait) = waits.last_mut()
@@ -106,13 +108,13 @@ impl App {
     }
 }
 
-/// What a session holds with a token.
+/// Lists what a session holds with a fencing token.
 pub fn holds(view: View<'_>, id: SessionId) -> Vec<Hold> {
     let claims = view.attached(id).filter(|key| key.family() != Family::KV);
     let found = claims.filter_map(|key| described(view, key)).filter(is_hold);
     found
         .map(|what| {
-            // The one thing that only locks have.
+            // Only locks have a mode.
             let mode = match lock::poll(view, &what.name, id) {
                 recipes::Turn::Granted(hold) if what.family == lock::NAME => Some(hold.terms),
                 _ => None,
@@ -122,12 +124,12 @@ pub fn holds(view: View<'_>, id: SessionId) -> Vec<Hold> {
         .collect()
 }
 
-/// Holds are what has a token and no name of its own within its object.
+/// A hold has a fencing token, and no item name within its object.
 fn is_hold(it: &Described) -> bool {
     it.token.is_some() && it.item.is_none()
 }
 
-/// A key as what it would be told as if it had just come.
+/// Describes a key as if it had just been created.
 fn described(view: View<'_>, key: &Key) -> Option<Described> {
     if recipes::is_over(view, key) {
         return None;
@@ -136,7 +138,7 @@ fn described(view: View<'_>, key: &Key) -> Option<Described> {
     recipes::describe(&Event { key: key.clone(), record, previous: None, cause: Cause::Command })
 }
 
-/// As far as `who` may know of it: its owner of all.
+/// Lists what a session has lost since `after`, limited to what `who` may see. The owner sees everything.
 pub fn lost(store: &Store, who: &Principal, id: SessionId, after: Revision) -> Lost {
     let mut items: Vec<Taken> =
         store.left(id, after).filter_map(|(revision, event)| taken(revision, event)).collect();
@@ -148,8 +150,8 @@ pub fn lost(store: &Store, who: &Principal, id: SessionId, after: Revision) -> L
     Lost { after: after.max(store.compact_revision()), revision: store.revision(), items }
 }
 
-/// A key that left a living session, if the session did not give it back itself. Claims are given back by naming the
-/// session, so what takes them otherwise says so; keys and registrations may be removed by anybody.
+/// Describes a key that left a live session, unless the session released it. A release names the session, so any other
+/// removal of a claim has a distinct cause. Keys and registrations can be removed by any client.
 fn taken(revision: Revision, event: &Event) -> Option<Taken> {
     if event.key.family() == Family::KV {
         let reason = match (event.cause, &event.record) {
@@ -163,7 +165,7 @@ fn taken(revision: Revision, event: &Event) -> Option<Taken> {
     let reason = match event.cause {
         Cause::Broken if what.op == "broken" => "broken",
         Cause::Broken => "taken",
-        // In one entry it ran out of time and was given to somebody else.
+        // Within one entry, the delivery timed out and went to another receiver.
         Cause::Command if what.op == "received" => "taken",
         Cause::Command if REGISTRATIONS.contains(&what.family) => {
             if event.record.is_none() {
@@ -177,18 +179,18 @@ fn taken(revision: Revision, event: &Event) -> Option<Taken> {
     Some(Taken { what, reason, revision })
 }
 
-/// A plain key in the words of the recipes.
+/// Describes a plain key in the form that recipes use.
 fn plain(key: &Key) -> Described {
     Described { family: "kv", op: "put", name: key_text(key), item: None, session: None, token: None }
 }
 
-/// What a session gave back when it was closed.
+/// Describes something that a session released when it was closed.
 pub fn released(event: &Event) -> Option<Described> {
     match event.key.family() {
         Family::SESSION => None,
         Family::KV => Some(plain(&event.key)),
         _ => {
-            // What it was, not what became of it.
+            // Describe the key's previous state, not its deletion.
             let (record, cause) = (event.previous.clone(), Cause::Command);
             recipes::describe(&Event { key: event.key.clone(), record, previous: None, cause })
         }

@@ -1,4 +1,4 @@
-//! A session that is kept alive for as long as somebody listens, who is told what is taken from it.
+//! Keeps a session alive on a hold stream, and reports to the client what the session loses.
 
 use coracle_raft::node::Watch;
 use coracle_recipes::lock::Mode;
@@ -8,23 +8,23 @@ use super::attached::{Taken, lost};
 use crate::hold::{Frame, Held, Holding, end_of};
 use crate::{App, Fault};
 
-/// See the module.
+/// The [`HoldTarget`] for a session, or for something attached to it.
 pub struct Kept {
     watch: Watch,
-    /// Something was written that lives with the session: a key, an instance, a member. That is what is held.
+    /// The stream holds something that was written with the session: a key, a service instance or a group member.
     is_written: bool,
-    /// All up to here is known to whoever listens.
+    /// The client knows all changes up to this revision.
     seen: Revision,
 }
 
 impl Kept {
-    /// A session for itself, of which all up to a revision is known.
+    /// Holds a session on its own. The client knows all changes up to `seen`.
     #[must_use]
     pub fn session(app: &App, session: SessionId, seen: Revision) -> Self {
         Self { watch: app.node.watch(Selection::Session(session)), is_written: false, seen }
     }
 
-    /// What was written at a revision and lives with the session.
+    /// Holds something that was written at the revision `at` and is attached to the session.
     #[must_use]
     pub fn written(app: &App, session: SessionId, at: Revision) -> Self {
         Self { is_written: true, ..Self::session(app, session, at) }
@@ -37,7 +37,7 @@ impl Held for Kept {
     async fn look(&mut self, holding: &mut Holding<Taken>) -> Result<(), Fault> {
         if !holding.is_granted() {
             if holding.valid_for().is_zero() {
-                // A repeated request whose session could not be renewed: nothing is said to be held.
+                // This is a retry whose session could not be renewed, so do not report a hold.
                 holding.app.barrier(holding.app.deadline()).await?;
             } else if self.is_written {
                 holding.acquired(self.seen, Some(Mode::Exclusive));

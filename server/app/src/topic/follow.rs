@@ -1,8 +1,8 @@
-//! Messages that are followed: what a topic keeps, then what comes.
+//! The watch source for topics: first the retained messages, then new ones.
 //!
-//! The topic's own keys are read, not the history: what a topic keeps is told whatever has been compacted. What retention
-//! took before it was read is told as a gap. If that happens to a stream that had caught up, while it still has a backlog,
-//! its reader is too slow for what comes.
+//! It reads the topic's own keys instead of the history, so compaction does not affect it. Messages that retention
+//! removed before they were read are reported as a gap. If that happens to a stream that had caught up and now has a
+//! backlog, its client is too slow, and the stream ends.
 
 use coracle_recipes::topic::{self, Ahead, Position, Reach};
 use coracle_store::{Level, Revision, Store};
@@ -12,29 +12,29 @@ use crate::follow::{Frame, Next, Source, Stream};
 use crate::read::Freshness;
 use crate::{App, Caller, Fault};
 
-/// Messages, and bytes of their bodies and headers, looked for in one go.
+/// The maximum number of messages per read, and the maximum size of their bodies and headers.
 const BATCH: usize = 256;
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// The messages that a subject covers.
+/// A [`WatchSource`] that reads the messages of a topic or pattern.
 pub struct Messages {
     subject: String,
     is_pattern: bool,
-    /// Everything up to here was told, or is not for this stream.
+    /// Every message up to here was sent or does not match this stream.
     at: Position,
-    /// To be told first.
+    /// A gap to report before anything else.
     gap: Option<(u64, u64)>,
-    /// The position up to which losses were told last, and the number of the newest loss then.
+    /// The position up to which losses have been reported and, below, the number of the newest loss at that time.
     told: u64,
     heard: u64,
-    /// The last look found more than it took.
+    /// The last read did not reach the end.
     backlog: bool,
 }
 
-/// Follow the messages that a subject covers. Answers the revision that the stream begins with.
+/// Opens a watch stream on a topic or pattern. Also returns the revision at which it starts.
 ///
 /// # Errors
-/// This node does not get to where it may look, or has no place for another stream.
+/// This node cannot reach the required freshness in time, or has too many streams.
 pub async fn follow(
     app: &App,
     caller: &Caller,
@@ -50,11 +50,11 @@ pub async fn follow(
         let view = store.view();
         (heard(store), topic::bounds(view, &subject), view.revision())
     });
-    // A table of current values is read from its beginning, unless somebody knows better.
+    // A topic with `max_per_key` is a table of current values, so by default it is read from the start.
     let is_table = bounds.is_some_and(|bounds| bounds.max_per_key.is_some());
     let begin = begin.unwrap_or(if is_table { Begin::First } else { Begin::New });
     let (at, gap) = begin.find(app, caller, &subject).await?;
-    // Where losses have no numbers, their position sets apart those from before the stream.
+    // If losses are not numbered, their position distinguishes those that predate the stream.
     let before = || app.node.read(|store| topic::lost(store.view(), &subject, None, at, 0));
     let told = (heard == 0 && !begin.may_miss()).then(before).flatten().map_or(0, |(_, to)| to);
     let messages = Messages {
@@ -69,13 +69,14 @@ pub async fn follow(
     Ok((revision, Stream::new(app, messages, watch, place, freshness)))
 }
 
-/// The number of the newest loss. Level 1 does not number them, so there a stream has heard of none, and always looks.
+/// The number of the newest loss. Feature level 1 does not number losses, so there it is 0 and the stream checks on
+/// every read.
 fn heard(store: &Store) -> u64 {
     if store.level() < Level::TWO { 0 } else { topic::heard(store.view()) }
 }
 
 impl Source for Messages {
-    /// There is no snapshot: what is kept are messages, too.
+    /// There is no snapshot, because retained messages are sent as changes too.
     type Items = std::convert::Infallible;
     /// All messages of one or several revisions.
     type Changes = Vec<topic::Found>;

@@ -1,7 +1,7 @@
-//! A consumer for as long as somebody listens: deliveries as a stream.
+//! Streams a subscription's messages to a consumer for as long as it stays connected.
 //!
-//! What is claimed is to be a consumer: of an exclusive subscription the stream waits until it is the one. At most `max`
-//! messages are unsettled at a time; each one that is settled makes room for the next.
+//! The stream claims the role of consumer: on an exclusive subscription it waits until it is the only one. At most
+//! `max` messages are in flight at a time, and each settled message makes room for the next.
 
 use coracle_api::Span;
 use coracle_raft::node::Watch;
@@ -21,27 +21,27 @@ use crate::rest::Watches;
 use crate::write::Done;
 use crate::{Admitted, App, Caller, Fault};
 
-/// See the module.
+/// The [`HoldTarget`] for a subscription consumer.
 pub struct Consuming {
     receiving: Receiving,
     session: SessionId,
-    /// Of the session.
+    /// The revision at which the session was opened.
     revision: Revision,
-    /// The session itself.
+    /// A watch on the session's own key.
     own: Watch,
-    /// Unsettled messages at most.
+    /// The maximum number of messages in flight.
     max: u64,
     begun: bool,
-    /// Among those who receive through this node: on the way to the front, or there, with what wakes it.
+    /// The wait for the front of this node's queue of receivers and, below, the front position with its watches.
     line: Option<BoxFuture<'static, First>>,
     front: Option<(First, Watches)>,
     seen: Seen,
-    /// Behind whom it was told to wait, by the token, and when.
+    /// The fencing token of the consumer that was last reported as the blocker, and when it was reported.
     told: Option<(Option<Revision>, Instant)>,
 }
 
-/// Open a session and receive with it for as long as somebody listens, at a place among the open streams; of an exclusive
-/// subscription, if it becomes the one consumer in time.
+/// Opens a session and a stream, in an admitted slot, that receives with it as long as the client stays connected. On
+/// an exclusive subscription, the stream waits up to `wait` to become the consumer.
 ///
 /// # Errors
 /// There is no such subscription.
@@ -53,7 +53,7 @@ pub async fn hold(
     receive: Receive,
     wait: Option<Span>,
 ) -> Result<Done<Stream<Consuming>>, Fault> {
-    // A stream of nothing would be open before it is told so.
+    // Check first, or the stream would be opened before the missing subscription is reported.
     app.barrier(caller.deadline).await?;
     if app.node.read(|store| topic::subscription(store.view(), &receive.from).is_none()) {
         return Err(super::fault(&topic::Refusal::NoSubscription).at_revision(app.revision()));
@@ -61,7 +61,7 @@ pub async fn hold(
     let (alone, open) =
         (caller.unconditional(), OpenSession::new(draw_session(app.epoch()), Millis(hold.ttl.as_millis())));
     let Done { revision, replayed, outcome: (session, _) } = crate::session::open(app, caller, open).await?;
-    // Nobody knows how much of an earlier stream arrived: what it has not settled is delivered again.
+    // It is unknown how much of an earlier stream arrived, so redeliver everything that it has not settled.
     let unsettled = app.node.read(|store| topic::receipts(store.view(), &receive.from, session));
     if !unsettled.is_empty() {
         let done = app.run(alone.clone(), uncounted(receive.from.clone(), unsettled)).await?;
@@ -75,7 +75,7 @@ pub async fn hold(
 }
 
 impl Consuming {
-    /// By a session that was opened at a revision.
+    /// Creates the consumer for a session that was opened at `revision`.
     fn new(receiving: Receiving, session: SessionId, revision: Revision) -> Self {
         let own = receiving.app.node.watch(Selection::Key(session::key(session)));
         Self {
@@ -92,7 +92,7 @@ impl Consuming {
         }
     }
 
-    /// What it has in flight.
+    /// The keys of the consumer's deliveries in flight.
     fn flights(&self) -> Vec<Key> {
         let name = &self.receiving.receive.from;
         self.receiving.app.node.read(|store| topic::flights(store.view(), name, self.session))
@@ -102,7 +102,7 @@ impl Consuming {
         self.max.saturating_sub(self.flights().len() as u64)
     }
 
-    /// Whether there is something to ask for.
+    /// Whether a receive should be proposed now.
     async fn is_ready(&mut self, granted: bool) -> bool {
         if !std::mem::replace(&mut self.begun, true) {
             return true;
@@ -125,7 +125,7 @@ impl Consuming {
         }
     }
 
-    /// It consumes.
+    /// Reports that the stream has become a consumer, unless it already has.
     fn granted(&self, holding: &mut Holding<Received>) {
         if !holding.is_granted() {
             let token = self.consumer().map_or(self.revision, |(_, since, _)| since);
@@ -138,14 +138,15 @@ impl Consuming {
         app.node.read(|store| topic::consumer(store.view(), &receive.from))
     }
 
-    /// If another consumes, say so. Nobody has a place here: whoever asks first when the other has gone is the next.
+    /// Reports that another session is the consumer. There is no wait queue: the first to receive after that session
+    /// has gone becomes the next consumer.
     fn waiting(&mut self, holding: &mut Holding<Received>) {
         let consumer = self.consumer().filter(|(consumer, ..)| *consumer != self.session);
         if consumer.is_none() && holding.is_granted() {
             return;
         }
         holding.set_granted(false);
-        // Other receivers come and go: only what is new is told, and that it is still so.
+        // Other receivers come and go, so report only changes and a periodic reminder.
         let (behind, soon) = (consumer.map(|(_, since, _)| since), holding.ttl().as_duration() / 6);
         if self.told.is_some_and(|(told, at)| told == behind && at.elapsed() < soon.min(BEAT)) {
             return;
@@ -163,7 +164,7 @@ impl Consuming {
 }
 
 impl Held for Consuming {
-    /// What was delivered, or lost before it was.
+    /// Deliveries, or a gap of messages that were removed before delivery.
     type News = Received;
 
     async fn look(&mut self, holding: &mut Holding<Received>) -> Result<(), Fault> {
@@ -183,7 +184,7 @@ impl Held for Consuming {
                 holding.send(Frame::Own(got));
             }
             if is_delivered {
-                // Now it is another's turn.
+                // Let the next local receiver go.
                 self.front = None;
                 return Ok(());
             }
@@ -199,7 +200,7 @@ impl Held for Consuming {
             (self.line, self.front) = (None, None);
             let mut watches = Watches::default();
             watches.on(&app.node, flights.iter().cloned().map(Selection::Key).collect());
-            // One may have been settled between the look and the registration.
+            // A delivery may have been settled between the read and the registration of the watches.
             if self.flights() == flights {
                 watches.changed().await;
             }

@@ -1,4 +1,4 @@
-//! Reading messages: where to begin, a page from there on, at once or when there is something.
+//! Reads pages of a topic's messages from a start position, immediately or after waiting for the first one.
 
 use coracle_api::{Code, Span};
 use coracle_recipes::topic::{self, Found, Position, Reach};
@@ -10,20 +10,20 @@ use crate::rest::Woken;
 use crate::soon::Soon;
 use crate::{App, Caller, Fault};
 
-/// Bodies of one page.
+/// The maximum size of the message bodies in one page.
 const PAGE_BYTES: usize = 1024 * 1024;
-/// Messages and publishes looked at under one hold of the state's lock. Each costs up to three rows.
+/// The number of messages and publishes scanned per acquisition of the state lock. Each costs up to three rows.
 pub(super) const LOOKS: usize = 640;
 
-/// Where a reader begins.
+/// Where a reader starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Begin {
-    /// Behind a position that it knows: it is told what was lost since.
+    /// After a position that the reader has seen. Messages lost since then are reported as a gap.
     After(u64),
     New,
     First,
     Last,
-    /// With this message.
+    /// At the message with this seq.
     Seq(u64),
     Time(Timestamp),
 }
@@ -32,7 +32,8 @@ pub enum Begin {
 const AHEAD: u64 = 1_000;
 
 impl Begin {
-    /// Refuse a seq far beyond the newest: it was meant as a time, and the reader would wait in silence.
+    /// Rejects a seq far beyond the newest message. It was probably meant as a time, and the reader would wait
+    /// silently.
     pub(super) async fn check(
         self,
         app: &App,
@@ -45,8 +46,7 @@ impl Begin {
             && app.is_foreign(caller, seq.saturating_sub(AHEAD), newest).await?
         {
             let detail = format!(
-                "a number is a seq, and the topic is far from this one; a time is written as 2026-11-22T05:40:11Z \
-                 seq={seq} last_seq={}",
+                "a number is read as a seq, and this one is far beyond the topic's last; write a time as 2026-11-22T05:40:11Z seq={seq} last_seq={}",
                 app.node.read(newest)
             );
             return Err(Fault::argument(argument, detail));
@@ -54,8 +54,8 @@ impl Begin {
         Ok(())
     }
 
-    /// The place just before, and a gap if the reader names a position that the cluster never had: then it begins
-    /// behind what a restore has kept, or else with the first message.
+    /// Returns the position just before the start, and a gap if the cluster never had the requested position. The
+    /// reader then starts after the last message that a restore kept, or else at the first message.
     pub(super) async fn find(
         self,
         app: &App,
@@ -78,7 +78,7 @@ impl Begin {
         Ok((self.place(app, subject).await, None))
     }
 
-    /// The place just before.
+    /// The position just before the start.
     pub(super) async fn place(self, app: &App, subject: &str) -> Position {
         let read =
             |place: fn(View<'_>, &str) -> Position| app.node.read(|store| place(store.view(), subject));
@@ -93,13 +93,13 @@ impl Begin {
         }
     }
 
-    /// Whether something can be lost for the reader: only behind what it knows.
+    /// Whether the reader can miss messages, which requires that it resumes from a known position.
     pub(super) fn may_miss(self) -> bool {
         matches!(self, Self::After(_))
     }
 }
 
-/// If a position is one that a restore has lost: the last one before it that it has kept.
+/// If a restore lost `position`, the last position before it that the restore kept.
 fn kept_before(store: &Store, subject: &str, position: u64) -> Option<u64> {
     if topic::is_pattern(subject) {
         return store.kept_before(Revision(position)).map(|kept| kept.0);
@@ -107,7 +107,7 @@ fn kept_before(store: &Store, subject: &str, position: u64) -> Option<u64> {
     topic::kept_before(store.view(), subject, position)
 }
 
-/// Just before the newest message, which may be behind any number of publishes to other topics.
+/// The position just before the newest message. Any number of publishes to other topics may have followed it.
 async fn last(app: &App, subject: &str) -> Position {
     let mut before = None;
     loop {
@@ -120,40 +120,40 @@ async fn last(app: &App, subject: &str) -> Position {
     }
 }
 
-/// A place as readers know it: a seq of a topic, a revision of a pattern.
+/// A position as clients see it: a seq for a topic, or a revision for a pattern.
 #[must_use]
 pub fn position(subject: &str, place: Position) -> u64 {
     if topic::is_pattern(subject) { place.revision.0 } else { place.seq }
 }
 
-/// Which messages are asked for.
+/// The parameters of [`read`].
 #[derive(Debug, Clone)]
 pub struct Wanted {
     /// A topic or a pattern.
     pub subject: String,
-    /// Without it, the first; the new ones if there is a wait.
+    /// The default is the first message, or new messages only if `wait` is set.
     pub begin: Option<Begin>,
     pub limit: usize,
-    /// How long to wait for the first one.
+    /// How long to wait for the first message.
     pub wait: Option<Span>,
 }
 
-/// Messages from a place on.
+/// One page of messages.
 #[derive(Debug)]
 pub struct Page {
     pub found: Vec<Found>,
-    /// What was lost before them, as first and last position.
+    /// The first and last position of the messages that were lost before this page.
     pub gap: Option<(u64, u64)>,
-    /// The place behind them.
+    /// The position after this page.
     pub upto: Position,
     pub more: bool,
     pub revision: Revision,
 }
 
-/// Read a page. After a wait it may be empty.
+/// Reads a page. It can be empty even after a wait.
 ///
 /// # Errors
-/// This node does not get to where it may look, or has no place for one more that waits.
+/// This node cannot reach the required freshness in time, or has too many waiters.
 pub async fn read(
     app: &App,
     caller: &Caller,
@@ -168,7 +168,7 @@ pub async fn read(
     let (after, gap) = begin.find(app, caller, &subject).await?;
     let mut page = Page::read(app, &subject, after, limit, begin.may_miss()).await;
     if gap.is_some() && page.gap.is_some() {
-        // A page tells one gap: the next page has the other.
+        // A page reports one gap, so the next page reports the other.
         page = Page { found: Vec::new(), upto: after, more: true, ..page };
     }
     page.gap = gap.or(page.gap);
@@ -181,7 +181,7 @@ pub async fn read(
         while page.is_empty() {
             match app.rest(watch.changed(), Some(end)).await {
                 Woken::Changed(_) => {
-                    // Boxed: what happens once in a while shall not make every wait larger.
+                    // Boxed, so that this rare step does not make every waiter's future larger.
                     page = Box::pin(Page::read(&app, &subject, page.upto, limit, begin.may_miss())).await;
                 }
                 Woken::Time => break,
@@ -193,7 +193,7 @@ pub async fn read(
 }
 
 impl Page {
-    /// Read on until there are enough messages or no more. Pages of a pattern end with a revision.
+    /// Reads until the page is full or there are no more messages. A page of a pattern ends at a revision boundary.
     async fn read(app: &App, subject: &str, after: Position, limit: usize, may_miss: bool) -> Self {
         let mut page = Self { found: Vec::new(), gap: None, upto: after, more: false, revision: Revision(0) };
         let (mut bytes, mut first) = (0, true);
@@ -217,7 +217,7 @@ impl Page {
             page.revision = revision;
             first = false;
             if ahead.end {
-                // Nothing happened up to now: the next look need not pass over it again.
+                // Nothing else matches up to this revision, so the next read can skip it.
                 if topic::is_pattern(subject) {
                     page.upto = Position::after(revision);
                 }
@@ -238,15 +238,15 @@ impl Page {
     }
 }
 
-/// One message as this node has it, and the revision at which it has.
+/// Reads one message from this node's state. Also returns the revision that was read.
 ///
 /// # Errors
-/// It is not there, or not any more.
+/// The message does not exist, or is no longer retained.
 pub fn message(app: &App, name: &str, seq: u64) -> Result<(Found, Revision), Fault> {
     let (found, revision) =
         app.node.read(|store| (topic::message(store.view(), name, seq), store.revision()));
     let missing = || {
-        let detail = format!("not there, or not any more topic={name} seq={seq}");
+        let detail = format!("the message does not exist, or is no longer retained topic={name} seq={seq}");
         Fault::new(Code::MessageNotFound, detail).with("topic", name).with("seq", seq).at_revision(revision)
     };
     Ok((found.ok_or_else(missing)?, revision))

@@ -1,8 +1,9 @@
-//! Receiving from a durable subscription: at once, or when there is something.
+//! Receives from a durable subscription, immediately or after waiting for a message.
 //!
-//! A receiver that waits is a watch on the messages and on what comes back, and no key: so a publish costs the same
-//! whoever waits. Of the receivers of one node only the first in line looks and asks; the others are woken when it
-//! has its answer. An entry is proposed only if there is something to hand out, and each entry hands out to one.
+//! A waiting receiver stores no key. It only watches for new and requeued messages, so the cost of a publish does not
+//! depend on the number of waiters. On each node, only the first receiver in the local queue reads and proposes, and
+//! the next is woken once it has its result. An entry is proposed only if there is something to deliver, and each entry
+//! delivers to one receiver.
 
 use std::time::Duration;
 
@@ -25,25 +26,25 @@ use crate::withdrawal::{Undo, Withdrawal};
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// Messages looked at before the cursor is moved past those that are for nobody.
+/// The number of messages scanned before the cursor is advanced past those that do not match.
 const PASSED: usize = 1_024;
 
-/// What a receiver is answered.
+/// The result of [`receive`].
 #[derive(Debug)]
 pub struct Handed {
     pub received: Received,
-    /// Which of the receipts it brought were of current deliveries.
+    /// Which of the receipts that the request acknowledged were current.
     pub acks: Vec<bool>,
-    /// The session that the deliveries hang on, or the place of the one consumer, and how long it is good for.
+    /// The session that holds the deliveries or the exclusive consumer's role, and its remaining TTL.
     pub session: Option<(SessionId, Span)>,
-    /// How long the request had been here when their time began, or less.
+    /// A lower bound on the time between the request's arrival and the start of the visibility timeout.
     pub waited: Duration,
 }
 
-/// Receive, for at most so long. It may come to nothing.
+/// Receives messages, waiting up to `wait`. The result may be empty.
 ///
 /// # Errors
-/// Another session receives, too much is in flight, or there is no such subscription.
+/// Another session is the exclusive consumer, too many messages are in flight, or there is no such subscription.
 pub async fn receive(
     app: &App,
     caller: Caller,
@@ -59,7 +60,7 @@ pub async fn receive(
     if answered.is_final() || wait.is_zero() {
         return receiving.answer(answered).await.map(Soon::Now);
     }
-    // Acknowledged, or the one consumer with its session: something is there already.
+    // The request may already have had an effect: acknowledgments, or a session as the exclusive consumer.
     let is_changed = !receiving.settled.is_empty() || !matches!(receiving.receive.attach, Attach::None);
     let told = move |fault: Fault| if is_changed { fault.after_entry() } else { fault };
     let (place, end) = (app.park().map_err(told)?, received + wait.as_duration());
@@ -69,45 +70,45 @@ pub async fn receive(
     })))
 }
 
-/// One receive on its way.
+/// The state of one receive request.
 pub(super) struct Receiving {
     pub app: App,
     pub receive: Receive,
     caller: Caller,
-    /// How many entries were proposed. Each is a part of the call under its idempotency key, so that a retry finds what
-    /// the call was given.
+    /// The number of entries proposed. Each uses a key derived from the request's idempotency key, so that a retry
+    /// finds what the request received.
     part: u64,
     settled: Vec<bool>,
     private: Option<Private>,
     replayed: bool,
-    /// An earlier request with this key went on from the last entry, or gave back what that handed out.
+    /// An earlier request with this key continued past the last entry, or undid its delivery.
     is_behind: bool,
     waited: Duration,
-    /// Gives back what the last entry handed out, until the caller is told.
+    /// Undoes the last entry's delivery unless the client gets the response.
     untold: Option<Withdrawal>,
 }
 
 /// The private session of a receive.
 struct Private {
     open: OpenSession,
-    /// Once something hangs on it.
+    /// Set once something is attached to the session.
     renewal: Option<Renewal>,
 }
 
-/// What the log answered.
+/// The result of one proposed receive.
 pub(super) enum Answered {
     Received(Revision, Received),
-    /// Another session receives.
+    /// Another session is the exclusive consumer.
     Busy(Fault),
 }
 
 impl Answered {
-    /// There is something to say.
+    /// Whether there are deliveries or a gap to respond with.
     fn is_final(&self) -> bool {
         matches!(self, Self::Received(_, got) if !got.deliveries.is_empty() || got.gap.is_some())
     }
 
-    /// There is more to look at, in another entry.
+    /// Whether another entry should be proposed, because there are more messages to scan.
     fn goes_on(&self, wait: Span, received: Instant) -> bool {
         matches!(self, Self::Received(_, got) if got.more && got.gap.is_none())
             && (wait.is_zero() || received.elapsed() < wait.as_duration())
@@ -134,11 +135,11 @@ impl Receiving {
         }
     }
 
-    /// Propose the receive.
+    /// Proposes the receive.
     pub async fn ask(&mut self) -> Result<Answered, Fault> {
         let caller = self.caller.part(self.part).until(self.app.deadline());
         self.is_behind = false;
-        // What is acknowledged at once cannot go back.
+        // Messages that are acknowledged on delivery cannot be requeued.
         let from = (!self.receive.ack).then(|| self.receive.from.clone());
         let undo = Box::new(move |outcome: &recipes::Outcome| give_back(from?, outcome));
         let operation = Operation::Receive(self.receive.clone()).into();
@@ -147,7 +148,7 @@ impl Receiving {
                 Err(fault) if fault.code == Code::SubscriptionBusy => return Ok(Answered::Busy(fault)),
                 handed => handed?,
             };
-        // A refusal is not remembered, so its key is still free.
+        // A rejection is not stored, so its idempotency key is still unused and only a success advances the part.
         self.part += 1;
         self.untold = Some(withdrawal);
         let recipes::Outcome::Topic(Outcome::Received(mut got)) = done.outcome else {
@@ -161,7 +162,7 @@ impl Receiving {
                 got.deliveries.retain(|it| *ack || topic::is_current(store.view(), from, it.receipt));
             });
         }
-        // Acknowledged once, in the first entry that was not refused.
+        // Receipts are acknowledged once, in the first entry that is not rejected.
         if !self.receive.acks.is_empty() {
             self.receive.acks.clear();
             self.settled.clone_from(&got.acks);
@@ -172,15 +173,15 @@ impl Receiving {
         Ok(Answered::Received(done.revision, got))
     }
 
-    /// The caller has what the last entry handed out.
+    /// Records that the client has the last entry's deliveries, so they are not undone.
     pub fn told(&mut self) {
         if let Some(mut untold) = self.untold.take() {
             untold.settle();
         }
     }
 
-    /// A repeated call has the private session of the one before it. It lives if something hangs on it: the place of the one
-    /// consumer, what was delivered.
+    /// Switches to the session that the entry used, because a retry gets the private session of the earlier request.
+    /// That session lives only if something is attached to it: deliveries, or the exclusive consumer's role.
     async fn follow_session(
         &mut self,
         session: SessionId,
@@ -201,7 +202,7 @@ impl Receiving {
         Ok(())
     }
 
-    /// Wait until there is something, at most until `end`.
+    /// Waits until there is something to deliver, or until `end`.
     async fn wait(mut self, mut answered: Answered, end: Instant) -> Result<Done<Handed>, Fault> {
         let (app, name) = (self.app.clone(), self.receive.from.clone());
         let mut line = std::pin::pin!(app.receivers.first(line_of(&name)));
@@ -209,7 +210,7 @@ impl Receiving {
             match app.rest(&mut line, Some(self.alarm(end))).await {
                 Woken::Changed(first) => break first,
                 Woken::Time if Instant::now() >= end => return self.answer(answered).await,
-                // Boxed, here and below: what happens once in a while shall not make every wait larger.
+                // Boxed, here and below, so that rare steps do not make every waiter's future larger.
                 Woken::Time => Box::pin(self.renew()).await?,
                 Woken::Leave(why) => return Err(why.into()),
             }
@@ -247,19 +248,19 @@ impl Receiving {
         }
     }
 
-    /// When there is something to do beside waiting.
+    /// The next time to wake up: `end`, or an earlier renewal of the private session.
     fn alarm(&self, end: Instant) -> Instant {
         let renewal = self.private.as_ref().and_then(|private| private.renewal.as_ref());
         renewal.map_or(end, |renewal| end.min(renewal.next))
     }
 
-    /// Keep the private session alive, if it is.
+    /// Renews the private session, if it exists and a renewal is due.
     async fn renew(&mut self) -> Result<(), Fault> {
         let Some(Private { renewal, .. }) = &mut self.private else { return Ok(()) };
         let Some(own) = renewal.as_mut().filter(|renewal| renewal.is_due()) else { return Ok(()) };
         let session = own.session;
         if self.app.node.read(|store| store.session(session).is_none()) {
-            // Nothing hung on it, and it went with the entry that opened it.
+            // Nothing was attached to the session, so it ended with the entry that opened it.
             *renewal = None;
             return Ok(());
         }
@@ -274,7 +275,7 @@ impl Receiving {
             Answered::Received(revision, received) => (revision, received),
             Answered::Busy(fault) => return Err(fault),
         };
-        // Also of one that has become the one consumer, and got nothing yet.
+        // Also report the session of a receiver that has become the exclusive consumer but has no messages yet.
         let is_own = self.private.is_some() && matches!(self.receive.attach, Attach::Session(_));
         let holds = received.session.filter(|_| is_own || !received.deliveries.is_empty());
         let session = match (holds, self.private.as_ref().map(|private| ttl(&private.open))) {
@@ -295,35 +296,35 @@ fn ttl(open: &OpenSession) -> Span {
     Span::from_millis_saturating(open.ttl.0)
 }
 
-/// What gives back what was handed out to somebody who is gone.
+/// Builds the undo that requeues the deliveries of a client that has disconnected.
 fn give_back(from: Name, outcome: &recipes::Outcome) -> Option<Undo> {
     let recipes::Outcome::Topic(Outcome::Received(got)) = outcome else { return None };
     let receipts: Vec<Receipt> = got.deliveries.iter().map(|delivery| delivery.receipt).collect();
     (!receipts.is_empty()).then(|| Undo::Program(Box::new(uncounted(from, receipts).into())))
 }
 
-/// Gives messages back as if nobody had had them.
+/// The operation that requeues messages without counting their delivery.
 pub(super) fn uncounted(from: Name, receipts: Vec<Receipt>) -> Operation {
     Operation::Settle(from, receipts, Settle::Nack(Nack { uncounted: true, ..Nack::default() }))
 }
 
-/// The name of the line of those who receive through this node.
+/// The name of a subscription's local queue of receivers.
 pub(super) fn line_of(name: &Name) -> String {
     format!("{}\n{}", name.subject, name.name)
 }
 
-/// Whether to ask.
+/// Whether a receive should be proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ready {
     Yes,
     No,
-    /// There is more to look at.
+    /// There is more to scan.
     More,
-    /// The subscription: the log will say so.
+    /// The subscription no longer exists. A proposal will return that error.
     Gone,
 }
 
-/// How far a waiting receiver has looked.
+/// How far a waiting receiver has scanned.
 #[derive(Default)]
 pub(super) struct Seen {
     cursor: Position,
@@ -332,7 +333,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Look whether a receive would get something: each message is looked at once.
+    /// Checks whether a receive would deliver anything. Each message is scanned only once.
     pub fn look(&mut self, view: View<'_>, name: &Name, attach: &Attach) -> Ready {
         let Some(subscription) = topic::subscription(view, name) else { return Ready::Gone };
         let session = match attach {
@@ -348,7 +349,7 @@ impl Seen {
         self.upto = pending.upto;
         self.passed += pending.looked;
         if pending.ready || self.passed >= PASSED {
-            // Either there is something, or the cursor is to be moved past what is for nobody.
+            // Either there is a message, or the cursor should be advanced past messages that do not match.
             self.passed = 0;
             return Ready::Yes;
         }

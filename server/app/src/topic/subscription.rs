@@ -1,4 +1,4 @@
-//! Durable subscriptions: make, read, move, remove; settle what was received.
+//! Creates, reads, seeks and deletes durable subscriptions, and settles their deliveries.
 
 use coracle_recipes::topic::{
     self, Lag, Lags, Name, Operation, Outcome, Receipt, Settings, Settle, Start, Subscription,
@@ -10,7 +10,7 @@ use crate::look::{Many, Names, Show};
 use crate::write::Done;
 use crate::{App, Caller, Fault};
 
-/// A subscription, before it is known how far it is behind.
+/// A subscription whose lag has not been counted yet.
 #[derive(Debug)]
 pub struct Listed {
     name: Name,
@@ -18,29 +18,29 @@ pub struct Listed {
     consumer: Option<SessionId>,
 }
 
-/// A subscription as people see it.
+/// A subscription as clients see it.
 #[derive(Debug)]
 pub struct Read {
     pub name: Name,
     pub subscription: Subscription,
     pub lag: Lag,
-    /// Who receives, of an exclusive one.
+    /// The consumer of an exclusive subscription.
     pub consumer: Option<SessionId>,
 }
 
-/// What became of a subscription.
+/// The result of [`subscribe`].
 #[derive(Debug)]
 pub struct Subscribed {
     pub is_new: bool,
     pub subscription: Read,
 }
 
-/// What became of deliveries.
+/// The result of [`settle`].
 #[derive(Debug)]
 pub struct Settled {
     /// For each receipt, whether it was of a current delivery.
     pub settled: Vec<bool>,
-    /// How long those are kept that were renewed.
+    /// The new visibility timeout of renewed deliveries.
     pub visibility: Option<Millis>,
 }
 
@@ -52,7 +52,7 @@ impl Listed {
     }
 }
 
-/// The subscriptions of a subject; [`count`] completes a page of them.
+/// A lister for the subscriptions of a topic or pattern. [`count_lag`] adds the lag to a page of them.
 #[must_use]
 pub fn list(subject: &str) -> Many<impl Names, impl Show<Listed>> {
     let names =
@@ -63,11 +63,11 @@ pub fn list(subject: &str) -> Many<impl Names, impl Show<Listed>> {
     Many { names, show, whole: None }
 }
 
-/// Count how far subscriptions are behind that were listed at a revision, with many short looks at the state instead of a
-/// long one. If they are of the past, that is looked at.
+/// Counts the lag of subscriptions that were listed at `revision`, in many short reads of the state. With `past`, it
+/// reads that historical revision.
 ///
 /// # Errors
-/// The past is kept no more.
+/// The revision `past` is compacted.
 pub async fn count(
     app: &App,
     subject: &str,
@@ -89,10 +89,10 @@ pub async fn count(
     Ok(lags.done().zip(consumers).map(read).collect())
 }
 
-/// One subscription as it is on this node, and the revision at which it is so.
+/// Reads one subscription from this node's state. Also returns the revision that was read.
 ///
 /// # Errors
-/// There is none.
+/// There is no such subscription.
 pub async fn read(app: &App, name: &Name) -> Result<(Read, Revision), Fault> {
     let (listed, revision) =
         app.node.read(|store| (Listed::of(store.view(), name.clone()), store.revision()));
@@ -100,10 +100,10 @@ pub async fn read(app: &App, name: &Name) -> Result<(Read, Revision), Fault> {
     Ok((counted.ok_or_else(|| not_found(name).at_revision(revision))?, revision))
 }
 
-/// Make a subscription, or change the settings of one.
+/// Creates a subscription, or updates its settings.
 ///
 /// # Errors
-/// The subject has as many as it may have.
+/// The topic or pattern has too many subscriptions.
 pub async fn subscribe(
     app: &App,
     caller: Caller,
@@ -119,18 +119,18 @@ pub async fn subscribe(
     Ok(done.map(|_| Subscribed { is_new, subscription }))
 }
 
-/// Forget a subscription.
+/// Deletes a subscription.
 ///
 /// # Errors
-/// There is none.
+/// There is no such subscription.
 pub async fn unsubscribe(app: &App, caller: Caller, name: Name) -> Result<Done<()>, Fault> {
     Ok(app.run(caller, Operation::Unsubscribe(name)).await?.map(|_| ()))
 }
 
-/// Go to another place; what was handed out is forgotten.
+/// Moves a subscription to another position, and forgets its deliveries in flight.
 ///
 /// # Errors
-/// There is none.
+/// There is no such subscription.
 pub async fn seek(app: &App, caller: Caller, name: Name, to: Begin) -> Result<Done<Read>, Fault> {
     to.check(app, &caller, &name.subject, "to").await?;
     let start = start(app, &caller, &name, to).await?;
@@ -139,7 +139,7 @@ pub async fn seek(app: &App, caller: Caller, name: Name, to: Begin) -> Result<Do
     Ok(done.map(|_| subscription))
 }
 
-/// Acknowledge deliveries, give them back, or keep them longer.
+/// Acknowledges, requeues or renews deliveries.
 ///
 /// # Errors
 /// There is no such subscription.
@@ -156,8 +156,8 @@ pub async fn settle(
     })
 }
 
-/// Where to begin. What depends on what is kept is looked up here, so that the entry costs the same for every place; the
-/// newest message is looked for again in the entry, among those that came since.
+/// Resolves the start position. Positions that depend on retained messages are looked up here, so that the entry costs
+/// the same for any position. For the newest message, the entry searches again among those published since.
 async fn start(app: &App, caller: &Caller, name: &Name, begin: Begin) -> Result<Start, Fault> {
     match begin {
         Begin::New => return Ok(Start::New),
@@ -170,7 +170,7 @@ async fn start(app: &App, caller: &Caller, name: &Name, begin: Begin) -> Result<
     Ok(if decided { Start::Last(place) } else { Start::After(place) })
 }
 
-/// The subscription as it is once this node has a revision.
+/// Reads the subscription after this node has applied `revision`.
 async fn known(app: &App, name: &Name, revision: Revision) -> Result<Read, Fault> {
     app.catch_up(revision).await?;
     Ok(read(app, name).await?.0)

@@ -1,9 +1,9 @@
 //! Large JSON bodies, held in memory without their longest escapes.
 //!
-//! JSON needs six bytes for a control character (`\u0001`), so a response can be six times the size of the data in it. A
-//! packed body holds the character itself, and [`super::Rest`] restores the escape one piece at a time. No information is
-//! lost, because valid JSON contains no raw control character other than tab, line feed and carriage return, and those
-//! three are never packed. For the same reason, JSON that was not packed unpacks to itself.
+//! JSON needs six bytes for a control character (`\u0001`), so a response can be six times the size of the data in it.
+//! A packed body holds the character itself, and [`super::PendingResponse`] restores the escape one chunk at a time. No
+//! information is lost, because valid JSON contains no raw control character other than tab, line feed and carriage
+//! return, and those three are never packed. For the same reason, JSON that was not packed unpacks to itself.
 //!
 //! The first [`SMALL`] bytes are never packed, so a body of at most that size can be sent as it is.
 

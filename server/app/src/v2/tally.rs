@@ -1,4 +1,5 @@
-//! What there has been of each kind of call. Changes are counted in the state, all else by the node that was asked.
+//! Counts v2 requests by kind. Successful writes are counted in the replicated state, and everything else by the node
+//! that served the request.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -25,15 +26,15 @@ impl Tally {
     }
 }
 
-/// See the module.
+/// The request counts of the v2 API.
 #[derive(Debug)]
 pub struct Statistics {
     pub done: Counts,
     pub refused: Counts,
-    /// Reads.
+    /// Reads that found their node.
     pub found: u64,
     pub not_found: u64,
-    /// Those who wait now.
+    /// The current number of waiters.
     pub waiters: u64,
 }
 

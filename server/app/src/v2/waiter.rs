@@ -1,7 +1,8 @@
-//! ⑥ Waiting for the events of a path.
+//! Waits for v2 events on a path.
 //!
-//! What happened before the wait is among the events that the state keeps. What happens during it is read in the history
-//! of the store, from the change that woke it: so no flood of other events makes it miss its own.
+//! Events from before the wait come from the recent events that the state keeps. Events during the wait are read from
+//! the store's history, starting at the change that woke the waiter, so a flood of other events cannot make it miss
+//! one.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -18,42 +19,43 @@ use super::{No, freshen};
 use crate::rest::Leave;
 use crate::{Admitted, App, Caller, Fault};
 
-/// Events of the store looked at under one hold of its lock.
+/// The maximum number of store events scanned per acquisition of the state lock.
 const SCAN: usize = 2048;
 
-/// What is waited for.
+/// The parameters of [`wait`].
 #[derive(Debug)]
 pub struct Wait {
     pub path: Path,
     pub recursive: bool,
-    /// From this index on; without one, what happens from now on.
+    /// The first index to report. `None` reports only future events.
     pub from: Option<u64>,
-    /// It goes on behind the first event.
+    /// Continue after the first event.
     pub is_stream: bool,
 }
 
-/// Somebody who waits. As in etcd it stays while the node is cut off.
+/// A waiting v2 client. As in etcd, it keeps waiting while the node is cut off.
 pub struct Waiter {
     app: App,
-    /// The newest index when it began.
+    /// The newest index when the wait started.
     pub index: u64,
     interest: Interest,
-    /// On a key that nobody writes: told only when a snapshot has replaced the state, and before the others.
+    /// A watch on a key that is never written. It fires only when a snapshot has replaced the state, and before the
+    /// other watches.
     replaced: Watch,
     watches: Vec<Watch>,
-    /// Events that it has not been told yet.
+    /// Events that have not been returned yet.
     found: VecDeque<Arc<Record>>,
-    /// All up to this revision is told or found.
+    /// Every event up to this revision has been returned or is in `found`.
     after: Revision,
-    /// There is something behind that to look at.
+    /// There are changes after `after` to scan.
     is_behind: bool,
     _place: Admitted,
 }
 
-/// Begin to wait.
+/// Starts waiting.
 ///
 /// # Errors
-/// The event of that index is forgotten; this node stops, or has no place for one more.
+/// The event with that index is no longer kept, or this node is shutting down or has too many waiters or streams.
 pub async fn wait(app: &App, caller: &Caller, wait: Wait) -> Result<Waiter, No> {
     let Wait { path, recursive, from, is_stream } = wait;
     if app.is_draining() {
@@ -85,7 +87,8 @@ pub async fn wait(app: &App, caller: &Caller, wait: Wait) -> Result<Waiter, No> 
 }
 
 impl Waiter {
-    /// The next event. `None`: the node stops, or what came next is forgotten. Whoever asks again is told which.
+    /// Returns the next event. `None` means that the node is shutting down or the next event is no longer kept. A new
+    /// request gets an error that says which.
     pub async fn next(&mut self) -> Option<Event> {
         let app = self.app.clone();
         loop {
@@ -110,7 +113,7 @@ impl Waiter {
         }
     }
 
-    /// The first change that one of its watches has to tell.
+    /// The earliest revision that one of the watches reports.
     fn poll_first(&self, context: &mut Context<'_>) -> Poll<Revision> {
         let mut first = || {
             let told = |watch: &Watch| match watch.poll_changed(context) {
@@ -120,7 +123,7 @@ impl Waiter {
             self.watches.iter().filter_map(told).min()
         };
         let Some(told) = first() else { return Poll::Pending };
-        // One that was asked before may have got an older change since.
+        // A watch that was polled earlier may have received an older change since.
         Poll::Ready(first().map_or(told, |other| other.min(told)))
     }
 

@@ -1,4 +1,5 @@
-//! ② A transaction without writes: all of it at one revision, a slice at a time, within its time and the room of its answer.
+//! Evaluates a read-only transaction at one revision, in batches, within its deadline and the size limit of its
+//! response.
 
 use std::sync::Arc;
 
@@ -12,16 +13,16 @@ use super::{SLICE, in_time, scan};
 use crate::refusal::refused;
 use crate::{App, Fault};
 
-/// What a look at the state costs beside its keys, in keys.
+/// The fixed cost of one scan, expressed as a number of keys.
 const A_LOOK: usize = 8;
 
 struct Reading<'a> {
     app: &'a App,
-    /// The newest revision when it began.
+    /// The newest revision when the transaction started.
     now: Revision,
     deadline: Instant,
     room: Room,
-    /// Keys looked at since others had their turn.
+    /// Keys scanned since the task last yielded.
     work: usize,
     /// `now` has been compacted since.
     is_overtaken: bool,
@@ -35,7 +36,7 @@ pub async fn read(
     loop {
         let (now, held) =
             app.node.read(|store| (store.revision(), store.live_bytes() + store.history().bytes as u64));
-        // What one range can answer has room; many times that would be the end of the node's memory.
+        // The limit fits the result of any single range. Many such results could exhaust the node's memory.
         let room = Room::new(usize::try_from(held).unwrap_or(usize::MAX).saturating_add(ANSWER_BYTES));
         let mut reading = Reading { app, now, deadline, room, work: 0, is_overtaken: false };
         match reading.transaction(transaction).await {

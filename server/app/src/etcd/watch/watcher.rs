@@ -1,7 +1,7 @@
-//! One watch: how far it has been told, and its next look at the history.
+//! One etcd watch: its position in the history, and how it reads the next events.
 //!
-//! Once it has been at the end it is live: the node then says which revision is the first that concerns it, and it passes
-//! all before that unread. So a quiet watch costs nothing, and no compaction ends it.
+//! A watch is live once it has caught up. The node then reports the first revision that concerns it, and the watch
+//! skips earlier ones without reading them. So an idle watch costs nothing, and compaction does not end it.
 //!
 //! A watch that starts in compacted history continues if its range has not changed there, and no client has compacted.
 
@@ -15,36 +15,36 @@ use coracle_store::{Change, Event, Revision, Store};
 use super::Wanted;
 use crate::{Admitted, App, Fault};
 
-/// Changes and events looked at under one hold of the state's lock.
+/// The maximum number of changes and events scanned per acquisition of the state lock.
 const SCAN: usize = 2_048;
 
 pub struct Watcher {
     wanted: Wanted,
     watch: Watch,
     waker: Waker,
-    /// All up to here is told, or does not concern it.
+    /// Every change up to this revision was sent or is irrelevant to this watch.
     after: Revision,
     is_live: bool,
-    /// It was begun before the floor.
+    /// The watch started before the revision that a client has compacted to.
     is_too_old: bool,
     /// Runs while the next revision is compacted.
     gap: Option<Box<GapCheck>>,
-    /// Since the last beat.
+    /// Events were sent since the last progress interval.
     was_told: bool,
     _place: Admitted,
 }
 
 pub enum Looked {
-    /// There is nothing, and it is woken when there is.
+    /// There are no events. The watch is woken when there are.
     Quiet,
-    /// All events up to a revision, which may be none. It has to look again.
+    /// All events up to a revision, possibly none. The watch must read again.
     Found(Vec<(Revision, Event)>, Revision),
-    /// The oldest revision at which a watch can begin.
+    /// The next revision is compacted. The value is the oldest revision at which a watch can start.
     Gone(Revision),
 }
 
 impl Watcher {
-    /// Also answers the revision of the node.
+    /// Creates a watch. Also returns the node's revision.
     pub fn new(app: &App, wanted: Wanted, waker: Waker) -> Result<(Self, Revision), Fault> {
         let (place, watch) = (app.open_etcd_watch()?, app.node.watch(wanted.selection.clone()));
         let (newest, floor) = app.node.read(|store| (store.revision(), store.floor()));
@@ -54,12 +54,12 @@ impl Watcher {
         Ok((Self { wanted, watch, waker, after, is_live, is_too_old, gap, was_told, _place: place }, newest))
     }
 
-    /// Whether a revision is one that it has asked for, or a later one.
+    /// Whether `at` is at or after the watch's start revision.
     pub fn has_begun(&self, at: Revision) -> bool {
         self.wanted.from.is_none_or(|from| from <= at)
     }
 
-    /// At a beat: whether it is to be told that nothing has happened since the last.
+    /// Whether the watch is due a progress notification, because it had no events. Call it once per progress interval.
     pub fn wants_progress(&mut self, at: Revision) -> bool {
         !std::mem::take(&mut self.was_told) && self.wanted.progress && self.has_begun(at)
     }
@@ -112,7 +112,7 @@ impl Watcher {
         selection.contains(&event.key) && if event.record.is_some() { *puts } else { *deletes }
     }
 
-    /// The next changes that concern it; it is behind them then. `None` if they are compacted.
+    /// Returns the next relevant changes and advances past them. `None` if they are compacted.
     fn changes(&mut self, store: &Store, upto: Option<Revision>) -> Option<Vec<Arc<Change>>> {
         let all = store.changes_after(self.after).ok().filter(|_| !self.is_too_old)?;
         let (mut changes, mut seen, mut bytes) = (Vec::new(), 0, 0);
