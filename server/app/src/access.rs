@@ -1,5 +1,5 @@
 //! Authentication and authorization for all protocols. A connection's [`ClientIdentity`] and a request's
-//! [`Credentials`] yield an [`AuthContext`], against which each request checks the permissions that it needs.
+//! [`RequestCredentials`] yield an [`AuthContext`], against which each request checks the permissions that it needs.
 //!
 //! The state machine authorizes every write again, and its decision is final. A read is authorized again before its
 //! response is sent, and a stream before each frame. A [`RevocationWatcher`] ends waits that lose their permissions. A

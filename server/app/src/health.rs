@@ -19,7 +19,8 @@ pub fn is_alive(app: &App) -> Checks {
     vec![("stopped", app.node.status().stopped.map(|reason| reason.to_string()))]
 }
 
-/// Whether a linearizable read works now, the node has rejoined its cluster, there is space, and it is not shutting down.
+/// Whether a linearizable read works now, the node has rejoined its cluster, there is space, and it is not shutting
+/// down.
 pub async fn is_ready(app: &App, deadline: Instant) -> Checks {
     let status = app.node.status();
     let read = if status.stopped.is_some() || app.is_leaving() {

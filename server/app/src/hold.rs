@@ -134,7 +134,7 @@ impl<T> Holding<T> {
         self.granted = granted;
     }
 
-    /// Marks the claim as granted and sends [`HoldFrame::Acquired`].
+    /// Marks the claim as granted and sends [`HoldStreamFrame::Acquired`].
     pub fn acquired(&mut self, token: Revision, mode: Option<Mode>) {
         self.granted = true;
         let valid_for = self.valid_for();

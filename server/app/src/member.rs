@@ -77,8 +77,8 @@ pub async fn admit(
     reached: Option<IpAddr>,
 ) -> Result<Done<u64>, Fault> {
     let deadline = caller.deadline;
-    // Clients send their credentials to the listed URLs, so `write join` must not be enough to list one. The node announces
-    // its URL itself, after it has passed peer authentication.
+    // Clients send their credentials to the listed URLs, so `write join` must not be enough to list one. The node
+    // announces its URL itself, after it has passed peer authentication.
     let is_admin = app
         .node
         .read(|store| store.policy().rights(&caller.principal, store.now()).is_some_and(|it| it.is_admin()));

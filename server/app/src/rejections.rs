@@ -59,7 +59,8 @@ impl Rejections {
 }
 
 impl App {
-    /// Every reason with its count, including 0: Prometheus sees no increase in a series that starts with the first rejection.
+    /// Every reason with its count, including 0: Prometheus sees no increase in a series that starts with the first
+    /// rejection.
     pub fn rejected(&self) -> impl Iterator<Item = (Code, u64)> {
         REASONS.into_iter().zip(&self.rejections.0).map(|(code, count)| {
             let large_bodies = if code == Code::Overloaded { self.unsent.rejected() } else { 0 };

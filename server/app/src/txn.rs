@@ -36,8 +36,8 @@ pub fn gets(transaction: &Transaction) -> impl Iterator<Item = &Key> {
     })
 }
 
-/// Whether the transaction must not be proposed: its response would be over the limit, and the cluster is below level 7,
-/// where the state machine does not enforce that limit.
+/// Whether the transaction must not be proposed: its response would be over the limit, and the cluster is below level
+/// 7, where the state machine does not enforce that limit.
 ///
 /// # Errors
 /// This node cannot catch up with the leader in time.

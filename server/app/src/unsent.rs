@@ -64,8 +64,8 @@ impl Unsent {
         (held.requests + held.answers, held.dropped)
     }
 
-    /// Whether another request may be queued. Requests displace responses, so the queue leaves a quarter of the memory to
-    /// those: otherwise every overload would abort the large responses that clients are reading.
+    /// Whether another request may be queued. Requests displace responses, so the queue leaves a quarter of the memory
+    /// to those: otherwise every overload would abort the large responses that clients are reading.
     pub fn has_room_to_queue(&self) -> bool {
         self.lock().requests <= self.max / 4 * 3
     }

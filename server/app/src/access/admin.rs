@@ -126,7 +126,8 @@ pub fn names(view: View<'_>, kind: Kind, after: Option<&str>, limit: usize) -> V
     all.take(limit).map(|(_, name)| name.to_owned()).collect()
 }
 
-/// All records of a kind whose names have this prefix. The name of a login is its user's name, a zero byte and a number.
+/// All records of a kind whose names have this prefix. The name of a login is its user's name, a zero byte and a
+/// number.
 #[must_use]
 pub fn all<T: Kept>(view: View<'_>, kind: Kind, prefix: &str) -> Vec<(String, T)> {
     let records = view.front(kind.key(prefix));

@@ -1,6 +1,7 @@
 //! The dry run: while authentication is disabled and roles exist, a node records which requests it would reject.
 //!
-//! It uses the same checks as enforcement, on this node's state, and never changes a response. Role limits are not checked.
+//! It uses the same checks as enforcement, on this node's state, and never changes a response. Role limits are not
+//! checked.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -131,7 +132,8 @@ fn unauthenticated(
 }
 
 impl Pass {
-    /// Start the dry run of a request to a route that needs credentials. An anonymous request is not recorded if it `is_setup`.
+    /// Start the dry run of a request to a route that needs credentials. An anonymous request is not recorded if it
+    /// `is_setup`.
     #[inline]
     pub fn start_trial(&self, app: &App, request: &'static str, is_setup: impl FnOnce() -> bool) {
         let Some(trial) = &self.trial else { return };

@@ -200,8 +200,8 @@ impl Pass {
         Ok(())
     }
 
-    /// Become the owner of a session from before authentication was enabled. That takes a logged renewal. If the log does not
-    /// accept it now, the session is renewed anyway, and the next renewal tries again.
+    /// Become the owner of a session from before authentication was enabled. That takes a logged renewal. If the log
+    /// does not accept it now, the session is renewed anyway, and the next renewal tries again.
     async fn adopt(&self, app: &App, known: &Known, id: SessionId) {
         let rights = known.granted().footing.rights.clone();
         let adopts = |store: &Store| {

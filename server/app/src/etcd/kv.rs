@@ -39,7 +39,8 @@ pub async fn range(
     }
 }
 
-/// A retained revision at which the keys were the same as at the compacted revision `at`. Returns `at` if there is none.
+/// A retained revision at which the keys were the same as at the compacted revision `at`. Returns `at` if there is
+/// none.
 async fn same_state_later(app: &App, keys: &Keys, at: Revision) -> Revision {
     let Some(mut check) = GapCheck::new(&keys.selection(), at) else { return at };
     loop {
