@@ -1,7 +1,7 @@
 //! Finds the commit that `coracle --version` reports, and passes it to the compiler as `BUILD_COMMIT`.
 //!
-//! `CORACLE_COMMIT` takes precedence, for builds from a source archive or in a container. Otherwise the commit is read from
-//! the repository. Uncommitted changes are not detected.
+//! `CORACLE_COMMIT` takes precedence, for builds from a source archive or in a container. Otherwise the commit is read
+//! from the repository. Uncommitted changes are not detected.
 
 #[path = "build/commit.rs"]
 mod commit;

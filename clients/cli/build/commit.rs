@@ -11,14 +11,14 @@ use std::process::Command;
 pub struct Head {
     /// Abbreviated. `None` if the source is not in a repository, or the branch has no commit.
     pub commit: Option<String>,
-    /// Files and directories that change when the commit does. All exist: Cargo would run the build script on every build
-    /// for a path that does not.
+    /// Files and directories that change when the commit does. All exist: Cargo would run the build script on every
+    /// build for a path that does not.
     pub inputs: Vec<PathBuf>,
 }
 
 impl Head {
-    /// Looks for `.git` only at the root of the workspace, two levels above `package`. A repository further up, or one that
-    /// holds a vendored copy of the package, belongs to another project.
+    /// Looks for `.git` only at the root of the workspace, two levels above `package`. A repository further up, or one
+    /// that holds a vendored copy of the package, belongs to another project.
     pub fn of_package(package: &Path) -> Self {
         let mut head = Self::default();
         if package.ends_with("clients/cli") {

@@ -1,4 +1,5 @@
-//! `init`, `whoami` and `auth`: close a cluster and open it again, log in and out. Below: `role`, `user`, `token`.
+//! The `init`, `whoami` and `auth` commands, which enable and disable authentication, log in and out, and check
+//! permissions. The `role`, `user` and `token` commands are in submodules.
 
 pub mod advice;
 mod members;
@@ -29,16 +30,17 @@ const ADMIN: &str = "admin";
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  coracle init --dry-run\n  coracle init\n  coracle init /etc/coracle/admin.token\n\n\
-                        The token is written first, with mode 0600. If the file is there, its token is taken: so the command can be repeated."
+                        The token is written to the file, with mode 0600, before it is sent to the cluster. If the file exists, its \
+                        token is reused, so it is safe to repeat the command."
 )]
 pub struct Init {
-    /// Where the administrator's token goes
+    /// File to write the admin token to
     #[arg(default_value = "admin.token")]
     file: PathBuf,
-    /// Change nothing; list the clients that would be rejected, and exit with code 4 if there are any
+    /// List the clients that would be rejected, and change nothing; exits with code 4 if there are any
     #[arg(long)]
     dry_run: bool,
-    /// With --dry-run, list only the clients that were seen within this time [default: since each node started]
+    /// Time window of --dry-run: list only clients that were seen within it [default: since each node started]
     #[arg(long, value_name = "DURATION", requires = "dry_run")]
     since: Option<Span>,
 }
@@ -51,21 +53,21 @@ pub enum Auth {
     /// Check whether a role, user or token has a permission; exits with code 4 if not
     #[command(after_help = "Example:\n  coracle auth check token:ci 'write locks/deploy'")]
     Check {
-        /// Whose permissions to check: role:NAME, user:NAME or token:NAME
+        /// Principal or role to check: role:NAME, user:NAME or token:NAME
         subject: String,
-        /// The permission, written as a rule
+        /// Permission to check, written as a rule
         rule: String,
     },
-    /// Let everybody do everything; roles, users and tokens stay
+    /// Disable authentication, so that every client has full access; roles, users and tokens are kept
     #[command(after_help = "Example:\n  coracle auth open")]
     Open,
-    /// Close a cluster that has an administrator; `coracle init` makes the first
+    /// Enable authentication on a cluster that has an administrator; `coracle init` creates the first one
     #[command(after_help = "Example:\n  coracle auth close")]
     Close,
     /// Log in with the password of --user, and print a token that is valid for 12 hours by default
     #[command(after_help = "Example:\n  export CORACLE_TOKEN=$(coracle auth login --user ann)")]
     Login,
-    /// End the token of a login
+    /// Log out, which revokes the token from `auth login`
     #[command(after_help = "Example:\n  coracle auth logout; unset CORACLE_TOKEN")]
     Logout,
 }
@@ -76,7 +78,7 @@ pub async fn init(connection: &Connection, init: Init) -> Result<(), Failure> {
     }
     let client = connection.nameless().client()?;
     if connection.curl {
-        say!("coracle: draw the token first, and keep it: TOKEN=$(coracle token draw)");
+        say!("coracle: generate the token first, and save it: TOKEN=$(coracle token draw)");
         return Ok(client.auth().init(&Secret("shown".to_owned())).await.map(drop)?);
     }
     let file = TokenFile::found_or_drawn(&init.file)?;
@@ -87,12 +89,12 @@ pub async fn init(connection: &Connection, init: Init) -> Result<(), Failure> {
         if !matches!(error.code(), Some(Code::Unauthenticated | Code::PermissionDenied)) {
             return Err(error.into());
         }
-        let text = "the cluster is closed already, with another token. If that is lost: `coracle token rescue` on a node";
+        let text = "authentication is already enabled, with a different admin token. If that token is lost, run `coracle token rescue` on a node";
         return Err(Failure::Coded(REFUSED, text.to_owned()));
     }
     let path = std::path::absolute(&init.file)?.display().to_string();
     say!(
-        "coracle: the cluster is closed. To be its administrator: export CORACLE_TOKEN_FILE={}",
+        "coracle: authentication is enabled. To act as the administrator: export CORACLE_TOKEN_FILE={}",
         quote(&path)
     );
     let others = others(&client.with_token(&file.token)?).await?;
@@ -133,7 +135,7 @@ async fn dry_run(connection: &Connection, since: Option<Span>) -> Result<(), Fai
     }
 }
 
-/// The users and tokens other than the administrator.
+/// Lists all users and all tokens except the admin token, as `user:NAME` and `token:NAME`.
 async fn others(client: &Coracle) -> Result<Vec<String>, Failure> {
     let users = client.auth().users().await?.into_iter().map(|user| format!("user:{}", user.name));
     let tokens = client.auth().tokens().await?.into_iter().filter(|token| token.name != ADMIN);
@@ -191,16 +193,19 @@ pub async fn run(connection: &Connection, auth: Auth) -> Result<(), Failure> {
     }
 }
 
-/// The user of the connection, and its password. One that is only to be shown is not asked for.
+/// Returns the name and password of `--user`. With `--curl` the password is a placeholder, and there is no prompt.
 fn own_password(connection: &Connection) -> Result<(String, Secret), Failure> {
     if let (Proof::User { name, .. }, true) = (&connection.proof, connection.curl) {
         return Ok((name.clone(), Secret("shown".to_owned())));
     }
-    let login = connection.proof.login()?.ok_or_else(|| Failure::Usage("say whose: --user NAME".into()))?;
+    let login = connection
+        .proof
+        .login()?
+        .ok_or_else(|| Failure::Usage("no user given: specify --user NAME".into()))?;
     Ok((login.0.to_owned(), login.1.clone()))
 }
 
-/// A token is printed alone unless another form is asked for: `$(…)` is its usual place.
+/// The output for commands that print a token. It defaults to `raw`, because tokens are usually captured with `$(…)`.
 fn bare(connection: &Connection) -> Output {
     Output::new(Some(connection.output().format_or(Format::Raw)))
 }

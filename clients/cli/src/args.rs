@@ -1,4 +1,6 @@
-//! The commands and what they share.
+//! Defines the top-level command line: the list of commands and their global options.
+//!
+//! Doc comments on clap types are the `--help` text, here and in every command's module.
 
 use std::sync::LazyLock;
 
@@ -23,10 +25,11 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     name = "coracle",
     version = VERSION.as_str(),
     max_term_width = 110,
-    after_help = "Examples:\n  coracle dev --ephemeral                     three nodes on this machine, to try things\n  \
+    after_help = "Examples:\n  coracle dev --ephemeral                     start a temporary three-node cluster on this machine\n  \
                   coracle kv put app/color blue\n  coracle kv watch --prefix app/\n  \
-                  coracle lock deploy -- ./deploy.sh\n\nExit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition \
-                  failed or not acquired, 5 unavailable,\n6 not allowed, 124 wait ran out, 125 claim lost, else that of the command run"
+                  coracle lock deploy -- ./deploy.sh\n\nExit codes: 0 success, 1 error, 2 invalid usage, 3 not found, 4 condition \
+                  failed or not acquired,\n5 cluster unavailable, 6 authentication failed or permission denied, 124 wait timed out, 125 claim lost.\n\
+    A command that runs another program otherwise exits with that program's code."
 )]
 pub struct Args {
     #[command(flatten)]
@@ -36,7 +39,7 @@ pub struct Args {
 }
 
 impl Args {
-    /// What this process was started with. Ends it after help and errors of usage.
+    /// Parses this process's arguments. Exits the process after printing help or a usage error.
     pub fn of_process() -> Self {
         let root = Self::command();
         let words = dashes::protect(&root, std::env::args_os());
@@ -52,103 +55,106 @@ impl Args {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a node
+    /// Run a server node
     Serve(serve::Serve),
-    /// Run a throw-away cluster on this machine
+    /// Run a local development cluster; Ctrl-C stops it
     Dev(dev::Dev),
-    /// Make certificates, and a secret for the nodes
+    /// Create and revoke TLS certificates, and generate the peer secret
     #[command(subcommand)]
     Cert(cert::Cert),
-    /// Keys and values
+    /// Read, write and watch keys
     #[command(subcommand)]
     Kv(kv::Kv),
-    /// Hold a lock, while a command runs or until interrupted
+    /// Hold a lock while a command runs or until interrupted, or manage locks
     Lock(lock::Lock),
-    /// Hold permits of a semaphore, while a command runs or until interrupted
+    /// Hold semaphore permits while a command runs or until interrupted, or manage semaphores
     Semaphore(semaphore::Semaphore),
-    /// Lead, while a command runs or until interrupted
+    /// Campaign in an election, and lead while a command runs or until interrupted
     Elect(election::Elect),
-    /// Elections: who leads, and who would follow
+    /// Inspect elections and change their leaders
     #[command(subcommand)]
     Election(election::Election),
-    /// Queues: send, receive, work
+    /// Send, receive and process queue messages, and manage queues
     #[command(subcommand)]
     Queue(queue::Queue),
-    /// Barriers: meet others, wait at gates
+    /// Synchronize workers with barriers
     #[command(subcommand)]
     Barrier(barrier::Barrier),
-    /// Latches: count down, wait until all have
+    /// Count down latches and wait for them to open
     #[command(subcommand)]
     Latch(latch::Latch),
-    /// Counters and blocks of ids
+    /// Read and update counters, and allocate blocks of IDs
     #[command(subcommand)]
     Counter(counter::Counter),
-    /// Groups: be a member, see who is
+    /// Join groups and list their members
     #[command(subcommand)]
     Group(group::Group),
-    /// Fences: check tokens for stores that cannot
+    /// Check fencing tokens on behalf of stores that cannot check them
     #[command(subcommand)]
     Fence(fence::Fence),
-    /// Services: who can be called, and whom to call next
+    /// Register and discover service instances
     #[command(subcommand)]
     Service(service::Service),
-    /// Topics: publish, subscribe
+    /// Publish and subscribe to topics
     #[command(subcommand)]
     Topic(topic::Topic),
-    /// Sessions: what locks and ephemeral keys live with
+    /// Manage sessions (leases), to which locks and ephemeral keys are attached
     #[command(subcommand)]
     Session(session::Session),
-    /// Send a transaction
+    /// Run a transaction: check conditions, then apply one of two lists of operations atomically
     Txn(txn::Txn),
-    /// Follow the changes of all families
+    /// Stream the changes of all resource types
     Events(events::Events),
-    /// The cluster and its members
+    /// Inspect the cluster, and change its members and settings
     #[command(subcommand)]
     Cluster(cluster::Cluster),
-    /// Close a cluster, and write its first administrator's token to a file
+    /// Enable authentication and write the first admin token to a file
     Init(access::Init),
-    /// Roles: what their holders may do, and how much
+    /// Manage roles, which define permissions and limits
     #[command(subcommand)]
     Role(access::role::Role),
-    /// Users, their roles and passwords
+    /// Manage users, their roles and their passwords
     #[command(subcommand)]
     User(access::user::User),
-    /// Tokens for programs
+    /// Manage access tokens for programs
     #[command(subcommand)]
     Token(access::token::Token),
-    /// Who the cluster takes you for, and what you may do
+    /// Show your identity and permissions
     #[command(after_help = "Example:\n  coracle whoami --user ann")]
     Whoami,
-    /// Open a cluster or close it again; log in and out
+    /// Enable or disable authentication, check permissions, and log in or out
     #[command(subcommand)]
     Auth(access::Auth),
-    /// Backups: save, verify, restore
+    /// Save, verify and restore backups
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
-    /// Bring keys and leases over from etcd, or from a snapshot of it
+    /// Import keys and leases from a running etcd or an etcd snapshot
     ImportEtcd(import_etcd::Import),
-    /// Whether a node takes requests; exit code 5 if not
+    /// Check whether a node is ready to serve requests; exits with code 5 if not
     #[command(after_help = ready::HELP)]
     Ready,
-    /// Make a new cluster out of what one member has on its disk
+    /// Create a new cluster from one member's data directory, after quorum is permanently lost
     Recover(restore::Recover),
-    /// Forget history
+    /// Discard the history of old revisions
     Compact(upkeep::Compact),
-    /// A hash of the state: equal on all nodes at equal revisions
+    /// Print the state hash, which is the same on all nodes at the same revision
     #[command(after_help = "Example:\n  coracle hash -o raw")]
     Hash,
-    /// Measure how fast the cluster answers from here
+    /// Benchmark the cluster's throughput and latency from this machine
     Bench(bench::Bench),
-    /// Print the completion script of a shell
+    /// Print a shell completion script
     #[command(after_help = "Example:\n  coracle completion bash > /etc/bash_completion.d/coracle")]
-    Completion { shell: Shell },
-    /// Version of this program, and of the node that answers
+    Completion {
+        /// Shell to generate the script for
+        shell: Shell,
+    },
+    /// Print the versions of this program and of the server
     #[command(after_help = "Example:\n  coracle version -o json")]
     Version,
 }
 
 impl Command {
-    /// The file that its value is read from.
+    /// The `--file` argument of commands that read a value from a file.
     pub fn value_file(&self) -> Option<&std::path::PathBuf> {
         match self {
             Self::Kv(kv::Kv::Put(kv::Put { value, .. }))
@@ -158,7 +164,7 @@ impl Command {
         }
     }
 
-    /// Whether it is typically started at boot, beside the nodes, and runs for good.
+    /// Whether the command is long-running and typically started at boot, alongside the nodes.
     pub fn is_service(&self) -> bool {
         matches!(
             self,
@@ -168,7 +174,8 @@ impl Command {
         )
     }
 
-    /// Whether it reads or waits before it changes something. Any other change is refused by a stale client in time.
+    /// Whether the command reads or waits before it writes, so that `--stale` must be rejected up front. For all other
+    /// commands, the client library rejects the write early enough.
     pub fn holds_or_writes(&self) -> bool {
         self.is_service()
             || matches!(
@@ -180,7 +187,7 @@ impl Command {
             )
     }
 
-    /// Whether it may run a command of the user's, with which it then shares the terminal.
+    /// Whether the command may run a user's program, with which it then shares the terminal.
     pub fn may_run_another(&self) -> bool {
         matches!(
             self,
@@ -216,7 +223,7 @@ mod tests {
         }
     }
 
-    /// An option of a command would silently be given what was meant for the connection, or its default.
+    /// An option with the same name as a global one would silently receive the global option's value or default.
     #[test]
     fn no_command_shadows_an_option_of_all() {
         fn walk(command: &clap::Command, global: &[(String, Option<String>)]) {
@@ -254,7 +261,7 @@ mod tests {
         assert_eq!(missing, BTreeSet::new());
     }
 
-    /// Scripts use these names, so none goes by mistake.
+    /// Scripts depend on these command names, so none may be removed by accident.
     #[test]
     fn no_command_is_lost() {
         let promised = "

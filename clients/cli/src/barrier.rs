@@ -1,4 +1,4 @@
-//! `barrier`: meet others, and wait at gates.
+//! The `barrier` command, which creates, enters and inspects barriers.
 
 use std::time::Duration;
 
@@ -14,95 +14,113 @@ use crate::which::{Beginning, Which};
 
 #[derive(Debug, Subcommand)]
 pub enum Barrier {
-    /// Make a barrier
+    /// Create a barrier
     #[command(after_help = "Examples:\n  coracle barrier create step --parties 3 --breaks-after 10m\n  \
                             coracle barrier create start --members api,db,web\n  \
                             coracle barrier create job --kind double --parties 5 --at-least\n  \
                             coracle barrier create go --kind gate")]
     Create(Create),
-    /// Come, and wait until all have
+    /// Arrive at a barrier, and wait until all participants have arrived
     #[command(after_help = "Examples:\n  coracle barrier enter step w1 --wait 10m\n  \
-                            coracle barrier enter step w1 --durable      nobody's end takes the arrival back")]
+                            coracle barrier enter step w1 --durable      the arrival counts even if this process exits")]
     Enter(Enter),
-    /// Be out of a double barrier, and wait until all are
+    /// Leave a double barrier, and wait until all participants have left
     #[command(after_help = "Example:\n  coracle barrier leave job w1 --wait 10m")]
     Leave {
+        /// Name of the barrier
         name: String,
+        /// ID of this participant
         id: String,
-        /// How long to wait for the others [default: without end]
+        /// How long to wait for the other participants [default: no limit]
         #[arg(long, value_name = "DURATION")]
         wait: Option<Span>,
     },
     /// List barriers
     #[command(after_help = "Example:\n  coracle barrier ls -o ndjson")]
     Ls(Beginning),
-    /// Who is there, and who is missing
+    /// Show a barrier, including the participants that have arrived and those that are missing
     #[command(after_help = "Example:\n  coracle barrier show step")]
-    Show { name: String },
-    /// Open a gate
+    Show {
+        /// Name of the barrier
+        name: String,
+    },
+    /// Open a gate barrier, which releases its waiters
     #[command(after_help = "Example:\n  coracle barrier open go")]
-    Open { name: String },
-    /// Close a gate
+    Open {
+        /// Name of the barrier
+        name: String,
+    },
+    /// Close a gate barrier
     #[command(after_help = "Example:\n  coracle barrier close go")]
-    Close { name: String },
-    /// Wait until a gate is open
+    Close {
+        /// Name of the barrier
+        name: String,
+    },
+    /// Wait until a gate barrier is open
     #[command(after_help = "Example:\n  coracle barrier await go --wait 1h")]
     Await {
+        /// Name of the barrier
         name: String,
-        /// How long to wait, 0 to look once [default: without end]
+        /// How long to wait; 0 checks once [default: no limit]
         #[arg(long, value_name = "DURATION")]
         wait: Option<Span>,
     },
-    /// Forget a barrier; it breaks for those who wait
+    /// Delete a barrier; its waiters fail with `barrier_broken`
     #[command(after_help = "Examples:\n  coracle barrier rm step\n  coracle barrier rm --prefix build-")]
     Rm(Which),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Create {
+    /// Name of the barrier
     pub name: String,
+    /// Kind of barrier
     #[arg(long, value_enum, default_value_t = Kind::Cyclic)]
     pub kind: Kind,
-    /// How many have to come
+    /// Number of participants that must arrive
     #[arg(long, value_name = "N")]
     pub parties: Option<u64>,
-    /// Only these may come
+    /// IDs of the only participants that may arrive, separated by commas
     #[arg(long, value_delimiter = ',', value_name = "IDS")]
     pub members: Vec<String>,
-    /// Of a double barrier: who comes when all are inside joins them
+    /// Let participants that arrive after all are inside join them (double barriers only)
     #[arg(long)]
     pub at_least: bool,
-    /// Of a cyclic barrier: it breaks so long after the first has come
-    // Not --timeout, which is that of a call.
+    /// Time after the first arrival at which the barrier breaks (cyclic barriers only)
+    // This cannot be called --timeout, which is the global request timeout.
     #[arg(long, value_name = "DURATION")]
     pub breaks_after: Option<Span>,
-    /// It goes so long after somebody was last at it [default: it stays]
+    /// Time after its last use at which the barrier is deleted [default: never]
     #[arg(long, value_name = "DURATION")]
     pub ttl: Option<Span>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {
+    /// Blocks waiters until it is opened
     Gate,
+    /// Releases the participants when all have arrived, then starts the next round
     Cyclic,
+    /// Makes the participants start together and finish together
     Double,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Enter {
+    /// Name of the barrier
     pub name: String,
-    /// Who comes
+    /// ID of this participant
     pub id: String,
-    /// How long to wait, 0 to come only if it is the last one [default: without end]
+    /// How long to wait; with 0, arrive only if this is the last participant [default: no limit]
     #[arg(long, value_name = "DURATION")]
     pub wait: Option<Span>,
-    /// How long the arrival outlives this process
+    /// How long the arrival remains valid after this process dies
     #[arg(long, value_name = "DURATION", default_value = "15s", conflicts_with_all = ["session", "durable"])]
     pub ttl: Span,
-    /// The arrival lives with this session
+    /// Existing session to attach the arrival to
     #[arg(long, value_name = "SESSION", conflicts_with = "durable")]
     pub session: Option<SessionId>,
-    /// The arrival stays until its time has come
+    /// Keep the arrival until the barrier releases it, without attaching it to a session
     #[arg(long)]
     pub durable: bool,
 }

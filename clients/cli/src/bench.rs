@@ -1,4 +1,4 @@
-//! `bench`: how fast the cluster answers from here, in a few seconds.
+//! The `bench` command, which measures the cluster's throughput and latency from this machine in a few seconds.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,23 +14,23 @@ use crate::script;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  coracle bench                                  four kinds of work, three seconds each\n  \
+    after_help = "Examples:\n  coracle bench                                  all four workloads, three seconds each\n  \
                         coracle bench put get --clients 64 --time 10s\n  \
                         coracle bench -u http://n1:7070,http://n2:7070,http://n3:7070 -o json\n\n\
-                        Clients are spread over the nodes given. What is written is under `bench-` and is removed. To compare \
-                        with other services: docs/reference/performance.md."
+                        Clients are spread over the given nodes. All data is written under names that start with `bench-`, and is \
+                        deleted afterwards. For comparisons with other services, see docs/reference/performance.md."
 )]
 pub struct Bench {
-    /// What to do; everything, unless said
+    /// Workloads to run [default: all]
     #[arg(value_enum)]
     work: Vec<Work>,
-    /// Callers at the same time, each with one call under way
+    /// Number of concurrent clients, each with one request in flight
     #[arg(long, short = 'c', default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     clients: u16,
-    /// How long each kind of work is done
+    /// Duration of each workload
     #[arg(long, default_value = "3s", value_name = "DURATION")]
     time: Span,
-    /// Bytes of a value or message
+    /// Size of each value or message, at most 1MiB
     #[arg(long, default_value_t = 256, value_name = "SIZE", value_parser = value_size)]
     value_size: u32,
 }
@@ -40,19 +40,19 @@ pub struct Bench {
 enum Work {
     /// Write a key
     Put,
-    /// Read a key, linearizably
+    /// Read a key with a linearizable read
     Get,
-    /// Acquire a lock of one's own and release it
+    /// Acquire and release an uncontended lock
     Lock,
-    /// Send to a queue of all, receive from it, acknowledge
+    /// Send a message to a shared queue, receive one and acknowledge it
     Queue,
 }
 
 const ALL: [Work; 4] = [Work::Put, Work::Get, Work::Lock, Work::Queue];
-/// Keys of each client.
+/// The number of keys that each client cycles through.
 const KEYS: usize = 100;
 
-/// What came of one kind of work.
+/// The throughput, latencies and errors of one workload.
 #[derive(Debug, Serialize)]
 struct Figures {
     work: Work,
@@ -67,11 +67,11 @@ struct Figures {
     errors: BTreeMap<String, usize>,
 }
 
-/// One caller.
+/// One simulated client, with its own connection and session.
 struct Caller {
     client: Coracle,
     session: Session,
-    /// What all that this run writes begins with.
+    /// The prefix of all names that this run writes.
     run: String,
     number: u16,
     value: Vec<u8>,
@@ -79,13 +79,16 @@ struct Caller {
 
 fn value_size(text: &str) -> Result<u32, String> {
     let size = text.parse::<coracle_client::api::ByteSize>().map_err(|error| error.to_string())?;
-    u32::try_from(size.0).ok().filter(|bytes| *bytes <= 1 << 20).ok_or_else(|| "at most 1MiB".to_owned())
+    u32::try_from(size.0)
+        .ok()
+        .filter(|bytes| *bytes <= 1 << 20)
+        .ok_or_else(|| "must be at most 1MiB".to_owned())
 }
 
 pub async fn run(connection: &Connection, bench: Bench) -> Result<(), Failure> {
     let run = format!("bench-{}-{}", std::process::id(), nanos());
     if connection.curl {
-        say!("coracle: the line makes each call once, and tells its time");
+        say!("coracle: the printed command sends each request once, and reports its duration");
         let work = if bench.work.is_empty() { ALL.to_vec() } else { bench.work };
         let work: Vec<String> = work.iter().map(crate::cluster::lower).collect();
         let size = bench.value_size.to_string();
@@ -99,7 +102,7 @@ pub async fn run(connection: &Connection, bench: Bench) -> Result<(), Failure> {
     let urls: Vec<&str> = connection.url.split(',').collect();
     let mut callers = Vec::new();
     for number in 0..bench.clients {
-        // Each begins with another node.
+        // Rotate the URLs to spread the clients over the nodes.
         let first = usize::from(number) % urls.len();
         let urls = [&urls[first..], &urls[..first]].concat();
         let client = Connection { url: urls.join(","), ..connection.clone() }.client()?;
@@ -110,7 +113,7 @@ pub async fn run(connection: &Connection, bench: Bench) -> Result<(), Failure> {
     let mut measured = Vec::new();
     let work = if bench.work.is_empty() { ALL.to_vec() } else { bench.work };
     let outcome = measure(&mut callers, &work, bench.time.into(), &mut measured).await;
-    // Whatever came of it, nothing stays.
+    // Clean up even if the measurement failed.
     let cleared = clear(callers, &run).await;
     outcome.and(cleared)?;
     let header = ["WORK", "PER SECOND", "P50 MS", "P90 MS", "P99 MS", "MAX MS", "ERRORS"];
@@ -118,7 +121,7 @@ pub async fn run(connection: &Connection, bench: Bench) -> Result<(), Failure> {
     let raw = |figures: &Figures| vec![row(figures)[..2].join("\t")];
     output.list(&measured, &header, if output.format() == Format::Raw { raw } else { row })?;
     let failed = measured.iter().flat_map(|figures| figures.errors.keys()).next();
-    failed.map_or(Ok(()), |error| Err(Failure::Other(format!("some calls failed: {error}"))))
+    failed.map_or(Ok(()), |error| Err(Failure::Other(format!("some requests failed: {error}"))))
 }
 
 async fn measure(
@@ -136,7 +139,7 @@ async fn measure(
         let tasks: Vec<_> =
             callers.drain(..).map(|caller| tokio::spawn(caller.repeat(work, begin + time))).collect();
         for task in tasks {
-            let (caller, took, failed) = task.await.expect("a caller does not panic");
+            let (caller, took, failed) = task.await.expect("benchmark tasks do not panic");
             callers.push(caller);
             latencies.extend(took);
             for error in failed {
@@ -261,7 +264,7 @@ fn row(figures: &Figures) -> Vec<String> {
     ]
 }
 
-/// Tells this run from others.
+/// The sub-second part of the current time, which distinguishes this run from others.
 fn nanos() -> u32 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(0, |since| since.subsec_nanos())

@@ -1,4 +1,4 @@
-//! Keys and values on the command line: any bytes.
+//! Converts keys and values, which may be arbitrary bytes, from command-line arguments and for display.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
@@ -12,8 +12,8 @@ pub fn into_bytes(argument: OsString) -> Vec<u8> {
     argument.into_vec()
 }
 
-/// Bytes for people: text as it is, control characters and bytes that are no text escaped, so that
-/// nobody's key can drive somebody's terminal.
+/// Formats bytes for display. Control characters and invalid UTF-8 are escaped, so that a key written by another
+/// client cannot inject escape sequences into the terminal.
 pub fn readable(bytes: &[u8]) -> String {
     let mut shown = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -31,7 +31,7 @@ pub fn readable(bytes: &[u8]) -> String {
     shown
 }
 
-/// Characters that turn the direction of what follows.
+/// Whether this is a Unicode control character that changes the direction of text.
 fn is_bidi(character: char) -> bool {
     matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
 }

@@ -1,4 +1,4 @@
-//! `cert`: certificates and the peer secret for a start, in files. No node is asked.
+//! The `cert` command, which creates TLS certificates and the peer secret as local files. It never contacts a node.
 
 pub mod authority;
 pub mod file;
@@ -16,16 +16,16 @@ use crate::output::Output;
 
 #[derive(Debug, Subcommand)]
 pub enum Cert {
-    /// Make two authorities, one for nodes and one for clients, so that no client can speak as a node
+    /// Create two CAs, one for nodes and one for clients, so that a client cannot impersonate a node
     #[command(after_help = "Example:\n  coracle cert authority --dir certs")]
     Authority {
         #[command(flatten)]
         folder: Folder,
-        /// How long they are valid
+        /// Validity period of the CAs, in days
         #[arg(long, default_value_t = 3650, value_parser = days())]
         days: u32,
     },
-    /// Make the certificate of a node, good for its clients and its peers
+    /// Issue a node certificate, valid for both client and peer connections
     #[command(
         visible_alias = "server",
         after_help = "Example:\n  coracle cert node n1 10.0.0.1 n1.example.com"
@@ -33,17 +33,17 @@ pub enum Cert {
     Node {
         #[command(flatten)]
         made: Made,
-        /// Every name and address by which clients and peers reach it
+        /// All host names and IP addresses at which clients and peers reach the node
         #[arg(required = true, value_name = "HOST")]
         hosts: Vec<String>,
     },
-    /// Make the certificate of a client, which names its user
+    /// Issue a client certificate, which identifies the user NAME
     #[command(after_help = "Example:\n  coracle cert client ann --days 90")]
     Client(Made),
     /// List the certificates that the two CAs have issued
     #[command(after_help = "Examples:\n  coracle cert ls\n  coracle cert ls ann")]
     Ls {
-        /// Only certificates with this name
+        /// Name of the certificates to list [default: all]
         name: Option<String>,
         #[command(flatten)]
         folder: Folder,
@@ -51,19 +51,19 @@ pub enum Cert {
     /// Revoke all valid certificates with a name, or the one certificate in a file
     #[command(after_help = "Examples:\n  coracle cert revoke ann\n  coracle cert revoke old/n1.pem")]
     Revoke {
-        /// The name of a client or node, or a certificate file
+        /// Name of a client or node, or path of a certificate file
         certificate: String,
         #[command(flatten)]
         folder: Folder,
     },
-    /// Make a secret for --peer-secret-file
+    /// Generate a secret for `serve --peer-secret-file`
     #[command(
-        after_help = "Examples:\n  coracle cert secret peer.secret\n  coracle cert secret - >> peer.secret     a second one, to change it"
+        after_help = "Examples:\n  coracle cert secret peer.secret\n  coracle cert secret - >> peer.secret     add a second secret, to rotate it"
     )]
     Secret {
-        /// A new file, or - for standard output
+        /// New file to write the secret to, or - for standard output
         file: PathBuf,
-        /// Leave a file that is there, and end well
+        /// Keep the file and exit successfully if it already exists
         #[arg(long)]
         keep: bool,
     },
@@ -71,21 +71,21 @@ pub enum Cert {
 
 #[derive(Debug, clap::Args)]
 pub struct Folder {
-    /// Where the authorities are, and the certificates go
+    /// Directory that contains the CAs and the certificates
     #[arg(long, default_value = "coracle-certs", value_name = "DIR")]
     dir: PathBuf,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Made {
-    /// The files are NAME.pem and NAME.key
+    /// Name in the certificate; the files are NAME.pem and NAME.key
     name: String,
     #[command(flatten)]
     folder: Folder,
-    /// How long it is valid; not longer than its authority
+    /// Validity period in days; the certificate never outlives its CA
     #[arg(long, default_value_t = 365, value_parser = days())]
     days: u32,
-    /// Replace files of that name. The old certificate stays valid until it expires or is revoked
+    /// Overwrite existing files with this name. The old certificate stays valid until it expires or is revoked
     #[arg(long)]
     force: bool,
 }
@@ -111,7 +111,7 @@ impl Made {
                 "{valid} certificates named {name} are now valid. `coracle cert ls {name}` lists their files, and `coracle cert revoke FILE` revokes one."
             );
         }
-        say!("Valid until {until}. Use it so:");
+        say!("Valid until {until}. Usage:");
         match side {
             Side::Nodes => say!(
                 "  coracle serve --tls-cert {pem} --tls-key {key} \\\n    --tls-client-auth required --tls-client-ca {clients} --tls-client-crl {clients_list} \\\n    --peer-tls-cert {pem} --peer-tls-key {key} \\\n    --peer-tls-ca {nodes} --peer-tls-crl {nodes_list}"
@@ -144,7 +144,7 @@ fn revoke(dir: &Path, target: &str) -> Result<(), Failure> {
         };
         vec![authority::identify(dir, file)?]
     } else {
-        // Expired ones too: a node whose clock is behind still accepts them.
+        // Include expired certificates: a node whose clock is behind still accepts them.
         named.iter().map(|it| (it.side, it.serial_bytes.clone())).collect()
     };
     for side in Side::BOTH {
@@ -185,7 +185,7 @@ pub fn run(output: Output, cert: Cert) -> Result<(), Failure> {
                 println!("{}", file.display());
             }
             say!(
-                "Keep the two keys away from the nodes. Next: `coracle cert node` and `coracle cert client`."
+                "Do not copy the two CA keys to the nodes. Next, run `coracle cert node` and `coracle cert client`."
             );
         }
         Cert::Node { made, hosts } => made.issue(Side::Nodes, &hosts)?,
@@ -209,9 +209,15 @@ pub fn run(output: Output, cert: Cert) -> Result<(), Failure> {
         Cert::Secret { file, .. } if file == Path::new("-") => println!("{}", Secret::draw()?),
         Cert::Secret { file, keep: true } if file.exists() => {}
         Cert::Secret { file, .. } => {
-            file::vacant([&file], "choose another; `coracle cert secret - >> FILE` adds a second secret")?;
+            file::vacant(
+                [&file],
+                "choose another file, or add a second secret with `coracle cert secret - >> FILE`",
+            )?;
             file::write(&file, &(Secret::draw()? + "\n"), Access::Owner, false)?;
-            say!("Give each node a copy: coracle serve --peer-secret-file {}", file.display());
+            say!(
+                "Copy the file to each node, and start it with: coracle serve --peer-secret-file {}",
+                file.display()
+            );
         }
     }
     Ok(())
@@ -225,6 +231,6 @@ impl From<coracle_tls::TlsError> for Failure {
 
 impl From<rcgen::Error> for Failure {
     fn from(error: rcgen::Error) -> Self {
-        Self::Other(format!("cannot make a certificate: {error}"))
+        Self::Other(format!("cannot create the certificate: {error}"))
     }
 }

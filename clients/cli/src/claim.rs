@@ -1,4 +1,4 @@
-//! Holding a claim, a lock, permits or leadership, with or without a command under it.
+//! Acquires and holds a claim (a lock, semaphore permits or leadership), optionally while a command runs.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -14,31 +14,33 @@ use crate::curl::Request;
 use crate::exit::{CLAIM_LOST, Failure, INTERRUPTED, REFUSED, WAIT_RAN_OUT};
 use crate::supervisor::{Command, End, Lease, Signal, Signals};
 
-/// For how long a claim is being given back after its command: time for an election. Then its ttl frees it.
+/// How long to try to release a claim after its command exits. This allows for a leader election. If the release
+/// does not succeed, the claim expires with its TTL.
 const RELEASE: Duration = Duration::from_secs(5);
-/// The same for a claim that is as good as lost: a courtesy to who waits.
+/// The release timeout for a claim that is almost certainly lost. Releasing it only spares the next waiter some time.
 const RELEASE_LOST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub struct Terms {
-    /// How long to wait in line, 0 to try once [default: without end]
+    /// How long to wait in the wait queue; 0 tries once [default: no limit]
     #[arg(long, value_name = "DURATION")]
     pub wait: Option<Span>,
-    /// How long the claim outlives this process
+    /// Session TTL: how long the claim lasts after this process dies
     #[arg(long, value_name = "DURATION", default_value = "15s")]
     pub ttl: Span,
-    /// Time between SIGTERM and SIGKILL when the claim is being lost, at most a third of the ttl [default: 5s or a third]
+    /// Time between SIGTERM and SIGKILL when the claim is about to be lost; at most a third of the TTL
+    /// [default: 5s, or a third of the TTL if that is less]
     #[arg(long, value_name = "DURATION")]
     pub grace: Option<Span>,
-    /// Who, for those who look [default: host and process id]
+    /// Free-form name of this client, visible to clients that inspect the claim [default: host name and process ID]
     #[arg(long, value_name = "TEXT")]
     pub owner: Option<String>,
-    /// The command to run meanwhile
+    /// Command to run while the claim is held; without one, the claim is held until interrupted
     #[arg(last = true, value_name = "CMD")]
     pub command: Vec<OsString>,
 }
 
-/// What is told of a claim that is held.
+/// The output for a claim that is held without a command.
 #[derive(Serialize)]
 struct Held {
     claim: String,
@@ -47,7 +49,7 @@ struct Held {
     valid_for: Span,
 }
 
-/// Acquire it, and hold it for as long as the command runs, or until interrupted.
+/// Acquires the claim, and holds it until the command exits or, without a command, until interrupted.
 pub async fn hold(connection: &Connection, acquire: Acquire, args: Terms) -> Result<(), Failure> {
     let grace = grace(args.grace, args.ttl)?;
     let signals = Signals::listen();
@@ -85,21 +87,21 @@ pub async fn hold(connection: &Connection, acquire: Acquire, args: Terms) -> Res
     }
 }
 
-/// Reports at once that a renewal was rejected, and for how long it still counts.
+/// Reports a rejected renewal as soon as it happens, with the session's remaining validity. Never returns.
 pub async fn tell_refusal(session: &Session) -> Infallible {
     let why = session.refused().await;
-    say!("coracle: the renewal was refused: {why} valid_for={}", Span::from(session.valid_for()));
+    say!("coracle: the session renewal was rejected: {why} valid_for={}", Span::from(session.valid_for()));
     std::future::pending().await
 }
 
-/// Run the command to its end, or to the end of the claim.
+/// Runs the command until it exits, or stops it when the claim is being lost.
 async fn run(
     guard: &ClaimGuard,
     argv: &[OsString],
     grace: Duration,
     signals: &Signals,
 ) -> Result<End, Failure> {
-    // LOCK, SEMAPHORE, ELECTION: the family without its plural.
+    // LOCK, SEMAPHORE or ELECTION: the resource type in the singular.
     let family = guard.fence().claim();
     let kind = family.split('/').next().unwrap_or_default().trim_end_matches('s').to_uppercase();
     let valid_for = || guard.valid_for();
@@ -114,19 +116,22 @@ async fn run(
     Ok(running.ended_passing_on(signals).await)
 }
 
-/// Give back a claim that was ours to the end by our own clock. Fails only if it turns out to have been taken away.
+/// Releases a claim that, by the local clock, was valid until the command exited. Fails only if the cluster reports
+/// that the claim had been lost.
 async fn release(guard: ClaimGuard) -> Result<(), Failure> {
-    // An answer after its time could not tell a claim that was taken from one that has run out since.
+    // After the claim's validity ends, a response cannot distinguish a revoked claim from one that has since expired.
     match tokio::time::timeout(RELEASE.min(guard.valid_for()), guard.release()).await {
         Ok(Ok(())) => {}
         Ok(Err(lost @ (Error::ClaimLost { .. } | Error::SessionLost(_)))) => return Err(lost.into()),
-        Ok(Err(error)) => say!("coracle: the claim is free after its ttl: {error}"),
-        Err(_) => say!("coracle: the claim is free after its ttl: no node answered in time"),
+        Ok(Err(error)) => say!("coracle: cannot release the claim; it will expire with its TTL: {error}"),
+        Err(_) => {
+            say!("coracle: cannot release the claim; it will expire with its TTL: no node responded in time")
+        }
     }
     Ok(())
 }
 
-/// Grace for a ttl: what was asked for, at most a third of the ttl, because a healthy renewal may be that late.
+/// Returns the grace period. It may be at most a third of the TTL, because a healthy renewal can be that late.
 fn grace(asked: Option<Span>, ttl: Span) -> Result<Duration, Failure> {
     let most = ttl.as_duration() / 3;
     match asked.map(Duration::from) {
@@ -139,11 +144,11 @@ fn grace(asked: Option<Span>, ttl: Span) -> Result<Duration, Failure> {
     }
 }
 
-/// Wait in line; `None` if interrupted meanwhile.
+/// Waits until the claim is granted. Returns `None` if interrupted by a signal.
 async fn granted(acquire: Acquire, wait: Duration, signals: &Signals) -> Result<Option<ClaimGuard>, Failure> {
     let acquire = acquire.on_waiting(|waiting| {
         if let Some(until) = waiting.closed_until {
-            say!("coracle: closed until {until}; `coracle lock break` opens it");
+            say!("coracle: the lock cannot be acquired until {until}; `coracle lock break` makes it available now");
         }
         let blockers: Vec<String> =
             waiting.blockers.iter().map(|b| readable(b.owner.as_deref().unwrap_or("?").as_bytes())).collect();
@@ -158,7 +163,7 @@ async fn granted(acquire: Acquire, wait: Duration, signals: &Signals) -> Result<
             }
             Err(error) => Err(error.into()),
         },
-        // Dropping the acquire closes its session, which leaves the line; give that a moment to go out.
+        // Dropping the acquire closes its session, which leaves the wait queue. Give that request time to be sent.
         () = signals.stop() => {
             tokio::time::sleep(Duration::from_millis(100)).await;
             Ok(None)
@@ -190,13 +195,13 @@ async fn hold_until_interrupted(
     }
 }
 
-/// Show the one call that makes a claim and holds it for as long as curl runs.
+/// Prints the curl command that acquires the claim and holds it for as long as curl runs.
 pub fn curl(connection: &Connection, request: Request, args: Terms) -> Result<(), Failure> {
     let owner = args.owner.unwrap_or_else(me);
     request.held(Some(args.ttl)).wait(args.wait).with("owner", Some(owner)).show(connection)
 }
 
-/// Host name and process id.
+/// The default owner of a claim: `HOSTNAME/PID`.
 pub fn me() -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{host}/{}", std::process::id())

@@ -1,4 +1,4 @@
-//! `cluster`: status, and what is done with members; and `version`.
+//! The `cluster` command, which shows the cluster's status and changes its membership, and the `version` command.
 
 use std::time::Duration;
 
@@ -13,51 +13,52 @@ use crate::{cluster_health, cluster_replace, cluster_set, script};
 
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
-    /// The cluster as the answering node sees it
+    /// Show the cluster's status as seen by the node that responds
     #[command(after_help = "Example:\n  coracle cluster status")]
     Status,
-    /// List members; of one that catches up, how much of the log it has
+    /// List members, including the progress of those that are catching up
     #[command(after_help = "Example:\n  coracle cluster members")]
     Members,
-    /// Admit a node before it is started, and print the line that starts it; `serve --join` alone does both
+    /// Add a member before starting it, and print the command that starts it; `serve --join` does both steps
     #[command(
         after_help = "Example:\n  coracle cluster join n4 --peer 10.0.0.4:7071 --client-url http://10.0.0.4:7070"
     )]
     Join {
+        /// Name of the new member
         name: String,
-        /// Where the other nodes reach it
+        /// Address at which the other nodes reach the new member
         #[arg(long, value_name = "HOST:PORT")]
         peer: String,
-        /// Where clients reach it
+        /// URL at which clients reach the new member
         #[arg(long, value_name = "URL")]
         client_url: String,
     },
-    /// Put a new member in the place of one that is gone for good
+    /// Replace a member that has permanently failed
     #[command(after_help = cluster_replace::HELP)]
     Replace {
-        /// Id or name of the dead one
+        /// ID or name of the failed member
         member: String,
     },
-    /// Remove a member for good
+    /// Remove a member permanently
     #[command(after_help = "Example:\n  coracle cluster remove n4")]
     Remove {
-        /// Id or name
+        /// ID or name of the member
         member: String,
     },
-    /// Make a learner a voter
+    /// Promote a learner to a voter
     #[command(after_help = "Example:\n  coracle cluster promote n4")]
     Promote {
-        /// Id or name
+        /// ID or name of the learner
         member: String,
     },
-    /// Make a voter the leader
+    /// Transfer leadership to another voter
     #[command(after_help = "Example:\n  coracle cluster transfer n2")]
     Transfer {
-        /// Id or name
+        /// ID or name of the new leader
         member: String,
     },
     Set(cluster_set::Set),
-    /// Ask every member whether it serves; exit code 5 if one does not
+    /// Check the health of every member; exits with code 5 if any is unhealthy
     #[command(after_help = "Example:\n  coracle cluster health -o json")]
     Health,
 }
@@ -131,7 +132,7 @@ async fn status(connection: &Connection) -> Result<(), Failure> {
     connection.output().item(&status, &fields)
 }
 
-/// The level in force, and what keeps it from rising.
+/// Describes the current feature level, and what prevents it from increasing.
 fn level(status: &coracle_client::api::Cluster) -> String {
     let level = status.feature_level;
     match (status.newest_level.filter(|newest| *newest > level), status.hold_level == Some(true)) {
@@ -142,12 +143,12 @@ fn level(status: &coracle_client::api::Cluster) -> String {
     }
 }
 
-/// The name of a value of the API, for people.
+/// Formats a variant of an API enum as a lowercase word.
 pub fn lower(word: &impl std::fmt::Debug) -> String {
     format!("{word:?}").to_lowercase()
 }
 
-/// Our version, and that of the node that answers, if one does.
+/// Prints the version of this program and, if a node responds, of that node.
 pub async fn version(connection: &Connection) -> Result<(), Failure> {
     let ours = env!("CARGO_PKG_VERSION");
     let client = connection.nameless().client_of(&connection.url, Duration::from_secs(2))?;

@@ -1,4 +1,4 @@
-//! `cluster health`: whether each member serves, asked at each.
+//! The `cluster health` command, which queries each member directly to check that it is serving.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,18 +14,18 @@ use crate::script;
 #[derive(Serialize)]
 struct Health {
     name: String,
-    /// Empty if nobody told how clients reach the member.
+    /// Empty if no known URL reaches the member.
     url: String,
     ready: bool,
-    /// What is wrong, if something is.
+    /// Why the member is unhealthy, if it is.
     problem: Option<String>,
     milliseconds: u64,
     revision: Option<u64>,
     leader: Option<String>,
 }
 
-/// Every URL we know, from the command line and from the members, is asked; a member none of them leads to
-/// is not healthy as far as we can tell. A URL that leads to another cluster is a failure of its own.
+/// Probes every known URL, from both the command line and the member list. A member that none of them reaches is
+/// reported as unhealthy. A URL that reaches a different cluster is reported as a separate failure.
 pub async fn run(connection: &Connection) -> Result<(), Failure> {
     if connection.curl {
         return script::show(connection, script::HEALTH, &[], &[]);
@@ -95,23 +95,23 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
     }
 }
 
-/// What one URL answered.
+/// The result of probing one URL.
 struct Asked {
     url: String,
     milliseconds: u64,
     status: Result<Status, String>,
-    /// What keeps it from serving.
+    /// Why the node is not ready, if it is not.
     unready: Option<String>,
     /// Its warning that the storage quota is full. It is ready nevertheless.
     quota: Option<String>,
-    /// Set if the node is not of the cluster that listed the members.
+    /// Set if the node belongs to a different cluster than the one that listed the members.
     other_cluster: Option<ClusterIdentity>,
 }
 
 impl Asked {
     fn health(&self, member: &Member) -> Health {
         let status = self.status.as_ref();
-        // What one node answers says nothing about another.
+        // If a different member responds at this URL, its response proves nothing about `member`.
         let stranger = status.ok().filter(|status| status.member_id != member.id);
         let stranger = stranger.map(|status| format!("{} answers there", status.name));
         self.row(member.name.clone(), stranger)

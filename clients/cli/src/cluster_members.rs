@@ -1,4 +1,4 @@
-//! Members as operators see and name them, and the line that starts a new one.
+//! Lists cluster members, resolves them by name or ID, and builds the command that starts a new member.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,10 +10,11 @@ use crate::cluster::lower;
 use crate::connection::Connection;
 use crate::exit::{Failure, NOT_FOUND};
 
-/// So many nodes are named in a line to type: one of them answers.
+/// The number of URLs in a printed `serve --join` command. One that responds is enough.
 const NAMED: usize = 3;
-/// Under load everybody lags a little.
+/// A learner that lags by at most this many log entries counts as caught up. Under load, every member lags a little.
 const CAUGHT_UP: u64 = 1000;
+/// The timeout of the additional request to the leader.
 const ASIDE: Duration = Duration::from_secs(3);
 
 pub async fn list(connection: &Connection) -> Result<(), Failure> {
@@ -34,7 +35,7 @@ pub async fn list(connection: &Connection) -> Result<(), Failure> {
     })
 }
 
-/// What is under way with a member, for people; empty if it is as it will be.
+/// Describes the membership change that is in progress for `member`. Empty if there is none.
 pub fn change(member: &Member, members: &[Member]) -> String {
     let last = members.iter().find(|m| m.leader).and_then(|leader| leader.matched_index);
     match (member.change, member.matched_index, last) {
@@ -47,7 +48,7 @@ pub fn change(member: &Member, members: &[Member]) -> String {
     }
 }
 
-/// The members as the leader knows them, if it can be asked: how far each has come is known there only.
+/// Lists the members, from the leader if it is reachable: only the leader knows each member's replication progress.
 pub async fn known(connection: &Connection, client: &Coracle) -> Result<Vec<Member>, Error> {
     let members = client.cluster().members().await?;
     let leader = members.iter().find(|member| member.leader && member.matched_index.is_none());
@@ -61,10 +62,10 @@ pub async fn known(connection: &Connection, client: &Coracle) -> Result<Vec<Memb
     Ok(members)
 }
 
-/// The id of a member named by id or by name.
+/// Resolves a member's name or ID to its ID.
 pub async fn find(connection: &Connection, client: &Coracle, named: &str) -> Result<String, Failure> {
     if connection.curl {
-        // A name has gone to `script::MEMBER`.
+        // With --curl, names are resolved by `script::MEMBER`, so this is an ID.
         return Ok(named.to_owned());
     }
     let members = client.cluster().members().await?;
@@ -76,20 +77,20 @@ pub fn unknown(named: &str) -> Failure {
     Failure::Exit(NOT_FOUND)
 }
 
-/// The member that is meant by an id, a name, or `id:ID` where one is called as another's id is.
+/// Finds a member by ID, name or `id:ID`. Fails if `named` is both one member's ID and another member's name.
 pub fn pick<'a>(members: &'a [Member], named: &str) -> Result<Option<&'a Member>, Failure> {
     let by_id = |id: &str| members.iter().find(|member| member.id == id);
     let by_name = members.iter().find(|member| member.name == named);
     match (by_id(named), by_name) {
         (Some(id), Some(name)) if id.id != name.id => Err(Failure::Usage(format!(
-            "{named} is the id of member {:?} and the name of member {}: say id:{} or id:{}",
+            "ambiguous member: {named} is the id of member {:?} and the name of member {}; specify id:{} or id:{}",
             id.name, name.id, id.id, name.id
         ))),
         (found, by_name) => Ok(found.or(by_name).or_else(|| by_id(named.strip_prefix("id:")?))),
     }
 }
 
-/// The line that starts any new member, to be typed on its own machine.
+/// Builds the `serve --join` command to run on a new member's machine.
 pub fn line(connection: &Connection, members: &[Member]) -> String {
     let is_near = |url: &str| {
         let host =
@@ -98,7 +99,7 @@ pub fn line(connection: &Connection, members: &[Member]) -> String {
     };
     let up = members.iter().filter(|m| m.state != MemberState::Down && !m.client_url.is_empty());
     let mut urls: Vec<&str> = up.map(|member| member.client_url.as_str()).collect();
-    // Another machine cannot use a loopback address. If there is no other, all are on this one.
+    // Another machine cannot use a loopback address. If all are loopback, the whole cluster is on this machine.
     if urls.iter().any(|url| !is_near(url)) {
         urls.retain(|url| !is_near(url));
     }
@@ -108,7 +109,7 @@ pub fn line(connection: &Connection, members: &[Member]) -> String {
     format!("coracle serve --join {}{token}", quote(&urls))
 }
 
-/// The line that starts this very member.
+/// Builds the `serve --join` command for `new`, including its name and addresses.
 pub fn line_for(connection: &Connection, members: &[Member], new: &MemberAdd) -> String {
     let others: Vec<Member> = members.iter().filter(|member| member.name != new.name).cloned().collect();
     let client = new.client_url.split("://").last().unwrap_or_default().trim_end_matches('/');

@@ -1,7 +1,7 @@
-//! `cluster replace`: a dead member out, a new one in, watched until it votes.
+//! The `cluster replace` command, which removes a failed member and waits until its replacement is a voter.
 //!
-//! Each step is done by the cluster or by the new member itself. This command begins them and tells how far they are, so it
-//! may be stopped at any moment and typed again.
+//! The cluster and the new member perform each step themselves. This command only starts the process and reports its
+//! progress, so it can be interrupted and repeated at any time.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,18 +18,19 @@ use crate::script;
 pub const HELP: &str = "Example:
   coracle cluster replace n3
 
-It takes the dead member out, says what to type on the new machine, and shows how the new member joins, catches up and
-votes. Stop it whenever you like: what has begun goes on by itself, and the same command shows it again.";
+This removes the failed member, prints the command to run on the new machine, and reports progress while the \
+new member joins, catches up and becomes a voter. It is safe to interrupt: steps that have started continue, \
+and running the command again resumes the report.";
 
 pub const WITHOUT_LEADER: &str = "members can be changed only while a majority of the voters is running. Start the missing \
     ones. If a majority is lost for good, `coracle recover` creates a new cluster from a survivor's data directory";
 
 const LOOK: Duration = Duration::from_secs(1);
-/// A member that was killed this moment is still taken for a living one.
+/// How long to wait for the member to be reported as down. One that was just killed still appears to be up.
 const DOUBT: Duration = Duration::from_secs(5);
-/// A member that waits to be admitted asks more often than this.
+/// How long to wait before printing the join command. A node that is already waiting to join retries sooner.
 const WAITING: Duration = Duration::from_secs(2);
-/// Who has caught up votes within this, unless it was started with `--learner`.
+/// A member that has caught up becomes a voter within this time, unless it was started with `--learner`.
 const FOLLOWS: Duration = Duration::from_secs(10);
 
 pub async fn run(connection: &Connection, named: &str) -> Result<(), Failure> {
@@ -42,7 +43,7 @@ pub async fn run(connection: &Connection, named: &str) -> Result<(), Failure> {
         ended = replace(connection, &client, named, &mut so_far) => return ended,
         _ = tokio::signal::ctrl_c() => {}
     }
-    say!("coracle: stopped looking: {so_far}");
+    say!("coracle: interrupted: {so_far}");
     Err(Failure::Exit(crate::exit::INTERRUPTED))
 }
 
@@ -56,19 +57,18 @@ async fn replace(
     let old = match pick(&members, named)? {
         Some(old) => {
             refuse_the_living(connection, client, old).await?;
-            *so_far = format!("{} is being taken out, and the cluster brings that to its end", old.name);
+            *so_far = format!("{} is being removed, and the cluster will finish the removal", old.name);
             client.cluster().remove(&old.id).await?;
-            say!("{} (member {}) is out", old.name, old.id);
+            say!("removed {} (member {})", old.name, old.id);
             Some(old.id.clone())
         }
-        // Typed again: it is out, and who is to take its place is awaited or on its way.
+        // The command is being repeated: the member is already removed, and its replacement is expected or joining.
         None if is_one_missing(&members) => None,
         None => return Err(unknown(named)),
     };
     let rest: Vec<Member> = members.into_iter().filter(|member| Some(&member.id) != old.as_ref()).collect();
     let line = line(connection, &rest);
-    *so_far =
-        format!("the new member joins and votes by itself, as soon as this is typed on its machine: {line}");
+    *so_far = format!("the new member will join and become a voter once you run this on its machine: {line}");
     let new = watch(connection, client, &rest, &line).await?;
     let field = |of: fn(&Member) -> &String| new.as_ref().map_or("", |new| of(new).as_str()).to_owned();
     let shown = [
@@ -79,7 +79,8 @@ async fn replace(
     connection.output().item(&json!({"removed": old, "added": new}), &shown)
 }
 
-/// Somebody is on its way to a vote, or the voters are an even number, which nobody wants for long.
+/// Whether a replacement seems to be unfinished: a member is still joining, or the number of voters is even, which
+/// is rarely intended to last.
 fn is_one_missing(members: &[Member]) -> bool {
     let voters = members.iter().filter(|member| member.role == Role::Voter).count();
     voters % 2 == 0 || members.iter().any(|member| !change(member, members).is_empty())
@@ -88,7 +89,7 @@ fn is_one_missing(members: &[Member]) -> bool {
 async fn refuse_the_living(connection: &Connection, client: &Coracle, old: &Member) -> Result<(), Failure> {
     let refused = || {
         say!(
-            "coracle: {} (member {}) answers. Start the new member first, with `coracle serve --join`, then `coracle cluster remove {}`",
+            "coracle: cannot replace {} (member {}): it is still running. Start the new member first with `coracle serve --join`, then run `coracle cluster remove {}`",
             old.name,
             old.id,
             old.id
@@ -114,7 +115,7 @@ async fn refuse_the_living(connection: &Connection, client: &Coracle, old: &Memb
     }
 }
 
-/// Wait until somebody votes who was not there before, or was only on its way. `None`: nobody is missing.
+/// Reports progress until a new or joining member becomes a voter, and returns it. `None` if no member is missing.
 async fn watch(
     connection: &Connection,
     client: &Coracle,
@@ -132,7 +133,7 @@ async fn watch(
                     let change = change(new, &members);
                     let how_far = match change.as_str() {
                         "" if since.elapsed() > FOLLOWS => {
-                            "only follows: `coracle cluster promote` lets it vote"
+                            "is still a learner: run `coracle cluster promote` to make it a voter"
                         }
                         "" => "has caught up",
                         change => change,
@@ -140,15 +141,15 @@ async fn watch(
                     format!("{} (member {}) {how_far}", new.name, new.id)
                 }
                 None if !is_one_missing(&members) => {
-                    say!("nobody is missing: the voters are an odd number");
+                    say!("no replacement is needed: the number of voters is odd");
                     return Ok(None);
                 }
                 None if told.is_empty() && since.elapsed() < WAITING => String::new(),
                 None => format!(
-                    "type this on the new machine:\n  {line}\nif the others have a peer secret or certificates, give it the same flags for them"
+                    "run this on the new machine:\n  {line}\nif the other members use a peer secret or certificates, add the same flags"
                 ),
             },
-            Err(error) if code_of(&error) == UNAVAILABLE => format!("asking again: {error}"),
+            Err(error) if code_of(&error) == UNAVAILABLE => format!("retrying: {error}"),
             Err(error) => return Err(error.into()),
         };
         if said != told {

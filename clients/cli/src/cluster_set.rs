@@ -1,4 +1,4 @@
-//! `cluster set`: settings that are the same for all members.
+//! The `cluster set` command, which changes the settings that all members share.
 
 use clap::Args;
 use coracle_client::api::{ByteSize, ClusterSettings, SettingsChange, Span};
@@ -6,23 +6,23 @@ use coracle_client::api::{ByteSize, ClusterSettings, SettingsChange, Span};
 use crate::connection::Connection;
 use crate::exit::Failure;
 
-/// Change settings of the cluster; those not named stay
+/// Change cluster-wide settings; settings that you do not specify are kept
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  coracle cluster set --quota 3GiB\n  coracle cluster set --history-age 1h --history-bytes 256MiB"
 )]
 #[group(required = true, multiple = true)]
 pub struct Set {
-    /// Live data above this refuses growth
+    /// Size limit for live data; above it, writes that add data are rejected
     #[arg(long, value_name = "SIZE")]
     quota: Option<ByteSize>,
-    /// Old revisions are kept at least this long, unless the next two are exceeded
+    /// Minimum time to keep old revisions, unless --history-count or --history-bytes is exceeded
     #[arg(long, value_name = "DURATION")]
     history_age: Option<Span>,
-    /// Changes kept at most
+    /// Maximum number of changes to keep in the history
     #[arg(long, value_name = "N")]
     history_count: Option<u64>,
-    /// Bytes of changes kept at most
+    /// Maximum size of the changes kept in the history
     #[arg(long, value_name = "SIZE")]
     history_bytes: Option<ByteSize>,
 }
@@ -38,7 +38,7 @@ pub async fn run(connection: &Connection, set: Set) -> Result<(), Failure> {
     connection.output().item(&settings, &fields(&settings))
 }
 
-/// Settings for people, by the names of their flags.
+/// Formats the settings as table rows, named like their flags.
 pub fn fields(settings: &ClusterSettings) -> [(&'static str, String); 4] {
     [
         ("quota", ByteSize(settings.quota_bytes).to_string()),

@@ -1,4 +1,4 @@
-//! How every client command reaches the cluster, and how it shows what it gets.
+//! Defines the global options of all client commands, and builds clients from them.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::proof::{self, Proof};
 pub const DEFAULT_URL: &str = "http://127.0.0.1:7070";
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-// These variables are read for `serve`, too, which none of them may stop: they are judged by `Connection::settled`.
+// Clap also reads these variables for `serve`, where a stray value must not prevent startup. So the parsers accept
+// anything, and `Connection::resolve` validates the values.
 fn any_path() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
 }
@@ -26,16 +27,16 @@ fn any_text() -> impl TypedValueParser<Value = String> {
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Connection and output")]
 pub struct Connection {
-    /// Base URL of a node; several with commas
+    /// Base URL of a node, or several URLs separated by commas
     #[arg(long, short = 'u', global = true, env = "CORACLE_URL", default_value = DEFAULT_URL, value_name = "URL", value_parser = any_text())]
     pub url: String,
-    /// Authority that signs the servers' certificates, or these themselves, PEM [default: those of the system]
+    /// CA certificate for verifying servers, or the servers' own certificates, in PEM format [default: system CAs]
     #[arg(long, global = true, env = "CORACLE_CACERT", value_name = "FILE", value_parser = any_path())]
     pub cacert: Option<PathBuf>,
-    /// Our certificate, PEM
+    /// Client certificate for mutual TLS, in PEM format
     #[arg(long, global = true, env = "CORACLE_CERT", value_name = "FILE", value_parser = any_path())]
     pub cert: Option<PathBuf>,
-    /// The private key of our certificate, PEM [default: in the file of --cert]
+    /// Private key of the client certificate, in PEM format [default: read from the --cert file]
     #[arg(
         id = "client_key",
         long = "key",
@@ -47,33 +48,39 @@ pub struct Connection {
     pub key: Option<PathBuf>,
     #[command(flatten)]
     pub who: proof::Flags,
-    /// What those flags and their variables come to.
+    /// The credentials that result from those flags and their environment variables.
     #[arg(skip)]
     pub proof: Proof,
     #[arg(long, global = true, value_name = "DURATION")]
     #[arg(
-        help = "Time for one call with all its retries; waits come on top. If given, a node that does not listen yet is waited for, too [env: CORACLE_TIMEOUT] [default: 30s]"
+        help = "Timeout for one request including its retries, not counting --wait. If set, the command also waits this long for a node that is not listening yet [env: CORACLE_TIMEOUT] [default: 30s]"
     )]
     pub timeout: Option<Span>,
-    /// Look at what the answering node has: needs no leader, may be old
+    /// Read the responding node's local state, which works without a leader but may be out of date
     #[arg(long, global = true)]
     pub stale: bool,
-    /// Form of the output [default: table on a terminal, else json]
+    /// Output format [default: table on a terminal, otherwise json]
     #[arg(long, short = 'o', global = true, value_enum, value_name = "FORMAT")]
     pub output: Option<Format>,
-    /// Print the equivalent curl command and do nothing
+    /// Print the equivalent curl command instead of sending the request
     #[arg(long, global = true)]
     pub curl: bool,
 }
 
 impl Connection {
-    /// An empty variable is one that is not set; an empty flag is a slip. A service may start before its cluster does.
+    /// Validates the options, and resolves the credentials and the timeout.
+    ///
+    /// An empty environment variable counts as unset, but an empty flag is an error. With `is_service`, the command
+    /// waits for a node by default, because it may be started before its cluster.
     pub fn settled(mut self, is_service: bool) -> Result<Self, Failure> {
         for (name, _) in std::env::vars_os() {
             if let Some(meant) =
                 name.to_str().and_then(meant).filter(|meant| std::env::var_os(meant).is_none())
             {
-                say!("coracle: warning: the variable {} is ignored: the nearest is {meant}", name.display());
+                say!(
+                    "coracle: warning: ignoring the unknown variable {}: the nearest is {meant}",
+                    name.display()
+                );
             }
         }
         let is_empty = |variable| std::env::var_os(variable).is_some_and(|value| value.is_empty());
@@ -83,7 +90,7 @@ impl Connection {
             (&mut self.key, "--key", "CORACLE_KEY"),
         ] {
             if file.take_if(|file| file.as_os_str().is_empty()).is_some() && !is_empty(variable) {
-                return Err(Failure::Usage(format!("{flag} needs the name of a file")));
+                return Err(Failure::Usage(format!("{flag} must not be empty: specify a file")));
             }
         }
         if self.url.is_empty() && is_empty("CORACLE_URL") {
@@ -100,19 +107,17 @@ impl Connection {
         Ok(self)
     }
 
-    /// What else to try when a command has reached no node.
+    /// Prints hints for a command that could not reach any node.
     pub fn advise(&self) {
         if self.url == DEFAULT_URL {
-            say!(
-                "coracle: {DEFAULT_URL} is asked where nobody says otherwise: -u or CORACLE_URL name another node"
-            );
+            say!("coracle: {DEFAULT_URL} is the default URL; specify another node with -u or CORACLE_URL");
         }
         if self.timeout.is_none() {
-            say!("coracle: --timeout 1m waits that long for a node that is starting");
+            say!("coracle: to wait for a node that is still starting, add --timeout 1m");
         }
     }
 
-    /// A client of the cluster, in the trace of whoever has started this command.
+    /// Builds a client for the cluster. It continues the trace in `TRACEPARENT`, if that is set.
     pub fn client(&self) -> Result<Coracle, Failure> {
         let client = self
             .builder(&self.url)?
@@ -121,7 +126,7 @@ impl Connection {
                 say!("coracle: authentication failed; waiting for new credentials in the files: {why}");
             })
             .build()?;
-        // One that is not valid is as good as none, here as at the server.
+        // An invalid value is ignored, as it is by the server.
         Ok(match std::env::var("TRACEPARENT").ok().and_then(|text| text.parse().ok()) {
             Some(trace) => client.with_traceparent(trace),
             None => client,
@@ -133,18 +138,20 @@ impl Connection {
         ROTATION_GRACE.min(self.timeout.map_or(TIMEOUT, Span::as_duration))
     }
 
-    /// A client of one node only, for questions about that node.
+    /// Builds a client for only `url`, for requests about that particular node.
     pub fn client_of(&self, url: &str, deadline: Duration) -> Result<Coracle, Failure> {
         Ok(self.builder(url)?.deadline(deadline).build()?)
     }
 
-    /// For calls that need no name: no password is asked for and no file is read. A proxy may still want its token.
+    /// Returns a copy for requests that need no authentication, so that there is no password prompt and no file is
+    /// read. A token that was given directly is kept, because a proxy may require it.
     pub fn nameless(&self) -> Self {
         let proof = Some(self.proof.clone()).filter(|it| matches!(it, Proof::Token(_)));
         Self { proof: proof.unwrap_or_default(), ..self.clone() }
     }
 
-    /// Whether a node may be told who we are: it was named, or the cluster lists it with the scheme of all that were.
+    /// Whether credentials may be sent to `urls`. Each must either be in `--url` or use the same scheme as all URLs
+    /// there.
     fn is_trusted(&self, urls: &str) -> bool {
         let each = |urls: &str| -> Vec<String> {
             let urls = urls.split(',').map(|url| url.trim().trim_end_matches('/').to_lowercase());
@@ -178,7 +185,7 @@ impl Connection {
     }
 }
 
-/// The variable of a connection that a name is, or seems meant for.
+/// Returns the connection variable that `name` matches, or of which it is probably a misspelling.
 fn meant(name: &str) -> Option<String> {
     let rest = name.strip_prefix("CORACLE_")?.replace('_', "").to_uppercase();
     let is_url = ["ADDR", "ADDRESS", "HTTPADDR", "ENDPOINT", "ENDPOINTS"].contains(&&*rest);
@@ -190,7 +197,7 @@ fn meant(name: &str) -> Option<String> {
     Some(format!("CORACLE_{known}"))
 }
 
-/// Make a call again and again while no node can answer it: for commands that outlive an outage.
+/// Retries `call` for as long as the cluster is unavailable. Used by commands that must survive an outage.
 pub async fn patiently<T, F>(call: impl Fn() -> F) -> Result<T, Error>
 where
     F: IntoFuture<Output = Result<T, Error>>,
@@ -198,7 +205,7 @@ where
     loop {
         let pause = match call().await {
             Err(error) if code_of(&error) == UNAVAILABLE => {
-                say!("coracle: trying again: {error}");
+                say!("coracle: retrying: {error}");
                 error.retry_after().unwrap_or_default()
             }
             answer => return answer,

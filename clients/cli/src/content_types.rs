@@ -1,6 +1,7 @@
-//! Content types of exported files: in a file beside them, only where the bytes alone would suggest another.
+//! Stores the content types of exported keys in a sidecar file. Only types that differ from the one inferred from
+//! the value are stored.
 //!
-//! One for each folder, so that any part of an export can be imported.
+//! Each directory has its own sidecar file, so that any subdirectory of an export can be imported.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,13 +10,13 @@ use crate::bytes_arg::{bytes, readable};
 use crate::exit::Failure;
 use crate::input;
 
-/// No name that begins with `..` is imported as a key.
+/// The name of the sidecar file. Names that start with `..` are never imported as keys.
 pub const FILE: &str = "..content-types.json";
 
-/// Content types by the names of files.
+/// The contents of one sidecar file: content types by file name.
 pub type Listed = BTreeMap<String, String>;
 
-/// The lists that were read, by their paths.
+/// The sidecar files that have been loaded, by path.
 #[derive(Debug, Default)]
 pub struct ContentTypes(pub BTreeMap<PathBuf, Listed>);
 

@@ -1,4 +1,4 @@
-//! `counter`: read, add, set.
+//! The `counter` command, which reads and updates counters.
 
 use clap::Subcommand;
 use coracle_client::api::Counted;
@@ -10,25 +10,29 @@ use crate::which::{Beginning, Which};
 
 #[derive(Debug, Subcommand)]
 pub enum Counter {
-    /// Read a counter; one that nobody wrote is 0
+    /// Read a counter; a counter that was never written is 0
     #[command(after_help = "Example:\n  coracle counter get sold")]
-    Get { name: String },
+    Get {
+        /// Name of the counter
+        name: String,
+    },
     /// List counters
     #[command(after_help = "Example:\n  coracle counter ls -o ndjson")]
     Ls(Beginning),
     /// Add to a counter
     #[command(after_help = "Examples:\n  coracle counter add sold\n  \
-                            coracle counter add seats 2 --max 100      exit code 4 if there are not two left\n  \
-                            coracle counter add ids 100 -o raw         the last of a hundred ids that are yours alone")]
+                            coracle counter add seats 2 --max 100      exits with code 4 if the sum would exceed 100\n  \
+                            coracle counter add ids 100 -o raw         allocates 100 IDs and prints the last one")]
     Add {
+        /// Name of the counter
         name: String,
-        /// Below zero to subtract
+        /// Amount to add; negative to subtract
         #[arg(default_value = "1", allow_negative_numbers = true)]
         delta: i64,
-        /// Refused if the sum would be below this
+        /// Lower bound: fail if the result would be less than this
         #[arg(long, allow_negative_numbers = true)]
         min: Option<i64>,
-        /// Refused if the sum would be above this
+        /// Upper bound: fail if the result would be greater than this
         #[arg(long, allow_negative_numbers = true)]
         max: Option<i64>,
     },
@@ -37,17 +41,19 @@ pub enum Counter {
         after_help = "Examples:\n  coracle counter set sold 0\n  coracle counter set sold 7 --if-match 41"
     )]
     Set {
+        /// Name of the counter
         name: String,
+        /// New value
         #[arg(allow_negative_numbers = true)]
         value: i64,
-        /// Only if this revision changed it last
+        /// Expected revision: set the counter only if it was last changed at this revision
         #[arg(long, value_name = "REVISION", conflicts_with = "if_absent")]
         if_match: Option<u64>,
-        /// Only if nobody wrote it
+        /// Set the counter only if it has never been written
         #[arg(long)]
         if_absent: bool,
     },
-    /// Forget a counter: it is 0 again
+    /// Delete a counter, which resets it to 0
     #[command(after_help = "Examples:\n  coracle counter rm sold\n  coracle counter rm --prefix build-")]
     Rm(Which),
 }

@@ -1,7 +1,7 @@
-//! `--curl`: a command as a line to paste.
+//! Implements `--curl`, which prints a command as a curl command line instead of running it.
 //!
-//! The client is set to show its first call in place of making it, which is all for a command of one call. Commands that
-//! wait in steps or renew something give a [`Request`], the one call that does the same.
+//! The client library is configured to return its first request instead of sending it, which covers all commands that
+//! make a single request. Commands that wait in steps or renew something build an equivalent [`CurlRequest`].
 
 use std::fmt::{Display, Write as _};
 use std::path::PathBuf;
@@ -17,9 +17,10 @@ use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::snapshot::Snapshot;
 
-/// The most that a server takes for a wait.
+/// The longest `wait` that a server accepts.
 const LONGEST_WAIT: Span = Span::from_millis_saturating(600_000);
 
+/// An HTTP request that is built only to be printed.
 #[must_use]
 pub struct Request {
     method: &'static str,
@@ -28,13 +29,13 @@ pub struct Request {
 }
 
 impl Request {
-    /// The path is given by its segments below `/v1`.
+    /// Starts a request. `path` lists the unescaped segments after `/v1`.
     pub fn new(method: &'static str, path: &[&str]) -> Self {
         let path: Vec<String> = path.iter().copied().map(escape).collect();
         Self { method, target: format!("/v1/{}", path.join("/")), body: None }
     }
 
-    /// A parameter, if it has a value.
+    /// Adds a query parameter, unless `value` is `None`.
     pub fn with(mut self, name: &str, value: Option<impl Display>) -> Self {
         if let Some(value) = value {
             let separator = if self.target.contains('?') { '&' } else { '?' };
@@ -43,7 +44,7 @@ impl Request {
         self
     }
 
-    /// Wait for so long, if at all.
+    /// Adds the `wait` parameter, if given, capped at [`LONGEST_WAIT`].
     pub fn wait(self, wait: Option<Span>) -> Self {
         if wait > Some(LONGEST_WAIT) {
             say!("coracle: one request waits for at most {LONGEST_WAIT}; repeat it to wait longer");
@@ -51,12 +52,12 @@ impl Request {
         self.with("wait", wait.map(|wait| wait.min(LONGEST_WAIT)))
     }
 
-    /// Wait for so long, or else for as long as can be.
+    /// Adds the `wait` parameter, which defaults to [`LONGEST_WAIT`].
     pub fn wait_or_longest(self, wait: Option<Span>) -> Self {
         self.wait(wait.or(Some(Span::MAX)))
     }
 
-    /// Held while curl runs, and given back by Ctrl-C.
+    /// Holds the resource for as long as curl runs, and releases it on Ctrl-C.
     pub fn held(self, ttl: Option<Span>) -> Self {
         self.with("hold", Some(true)).with("ttl", ttl).with("on_disconnect", Some("expire"))
     }
@@ -69,17 +70,16 @@ impl Request {
         Ok(self.body(Value::new(serde_json::to_vec(body)?, "application/json")))
     }
 
-    /// End the command as the client does when it shows a call.
+    /// Returns the command line as `Error::Shown`, the same way that the client library does.
     pub fn show(self, connection: &Connection) -> Result<(), Failure> {
         if self.target.split(['/', '?']).any(|segment| matches!(segment, "." | "..")) {
             return Err(Failure::Usage(
-                "nothing is named . or ..: in a URL they are steps within the path".into(),
+                "the names . and .. are not allowed, because URLs treat them as relative path segments"
+                    .into(),
             ));
         }
         if connection.stale && self.method != "GET" {
-            return Err(Failure::Usage(
-                "this would change something, and --stale is only for looking".into(),
-            ));
+            return Err(Failure::Usage("--stale applies only to reads, and this command writes".into()));
         }
         let Self { method, target, body } = self.with("consistency", connection.stale.then_some("stale"));
         let url = format!("{}{target}", connection.client()?.endpoint());
@@ -89,7 +89,7 @@ impl Request {
     }
 }
 
-/// Have `run` show the command, and complete its line.
+/// Calls `run` to get the curl command for `command`, and adds the connection's options to it.
 pub fn show(
     connection: &Connection,
     command: Command,
@@ -105,9 +105,9 @@ pub fn show(
             | Command::Recover(_)
             | Command::Completion { .. }
     ) {
-        return Err(Failure::Usage("this command makes no call; there is no curl command for it".into()));
+        return Err(Failure::Usage("there is no curl command for this: it sends no HTTP request".into()));
     }
-    // These have what they prove in their bodies.
+    // These requests carry their credentials in the body.
     let is_nameless = matches!(command, Command::Init(_) | Command::Auth(Auth::Login));
     let shown = if is_nameless { connection.nameless() } else { connection.clone() };
     let file = command.value_file().cloned();
@@ -115,7 +115,7 @@ pub fn show(
     match run(connection, command) {
         Err(Failure::Client(Error::Shown(line))) => {
             if runs_another {
-                say!("coracle: the line goes on until Ctrl-C, and does not run the command behind --");
+                say!("coracle: the printed command runs until Ctrl-C, and does not run the command after --");
             }
             Err(Error::Shown(complete(&shown, line, file.as_ref())).into())
         }
@@ -123,20 +123,20 @@ pub fn show(
     }
 }
 
-/// The line with the TLS files and the token of the connection, and with the `file` that its body is from.
+/// Adds the connection's TLS files and credentials to a curl command, and makes it read its body from `file`.
 pub fn complete(connection: &Connection, line: String, file: Option<&PathBuf>) -> String {
     let named = |path: Option<&PathBuf>| std::path::absolute(path?).ok()?.into_os_string().into_string().ok();
-    // What came through a descriptor cannot be read again.
+    // Input from a pipe or file descriptor cannot be read a second time.
     let file = named(file.filter(|file| file.is_file() && !file.starts_with("/dev")));
     let mut line = file.and_then(|file| curl::from_file(&line, &file)).unwrap_or(line);
-    // For curl a colon begins the password.
+    // In curl's --cert, an unescaped colon starts the password.
     let cert = named(connection.cert.as_ref()).map(|file| file.replace('\\', r"\\").replace(':', r"\:"));
     let key = cert.as_ref().and(named(connection.key.as_ref()));
     for (option, file) in [("cacert", named(connection.cacert.as_ref())), ("cert", cert), ("key", key)] {
         line.extend(file.map(|file| format!(" --{option} {}", quote(&file))));
     }
     let Some(proof) = connection.proof.for_curl() else { return line };
-    // A script goes on at URLs that the cluster lists.
+    // A script may call URLs from the member list, which must not receive the credentials over plain HTTP.
     let is_secure = connection.url.trim().to_lowercase().starts_with("https://");
     format!("{line}{} {proof}", if is_secure { " --proto '=https'" } else { "" })
 }

@@ -1,6 +1,6 @@
-//! Values that begin with a dash, told from options before the parser sees them.
+//! Distinguishes values that start with a dash from options, before clap parses the command line.
 //!
-//! clap's `allow_hyphen_values` does not do: it takes `-off` for options, and `-ojson` and `--if-absnt` for values.
+//! clap's `allow_hyphen_values` is not enough: it treats `-off` as options, and `-ojson` and `--if-absnt` as values.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -9,8 +9,8 @@ use clap::{Arg, Command, ValueEnum};
 
 use crate::output::Format;
 
-/// The same command line with such values where they are taken as they are: behind `--` or `=`. A value `-` becomes
-/// `--file=-`.
+/// Rewrites the command line so that values that start with a dash follow `--` or `=`, where clap takes them
+/// literally. The value `-` becomes `--file=-`.
 pub fn protect(root: &Command, words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut words = words.into_iter().peekable();
     let mut line: Vec<OsString> = words.next().into_iter().collect();
@@ -50,14 +50,14 @@ pub fn protect(root: &Command, words: impl IntoIterator<Item = OsString>) -> Vec
     line
 }
 
-/// Whether the word is this option, and the next word its value.
+/// Whether `word` is `option`, and the option takes the next word as its value.
 fn takes_next(option: &Arg, word: &str) -> bool {
     option.get_action().takes_values()
         && (option.get_long().is_some_and(|long| word == format!("--{long}"))
             || option.get_short().is_some_and(|short| word == format!("-{short}")))
 }
 
-/// Whether the word is meant as one of the options, perhaps with a slip that the parser will point out.
+/// Whether `word` is meant as one of the options, possibly with a typo that clap will report.
 fn is_option(options: &[&Arg], word: &str) -> bool {
     if let Some(long) = word.strip_prefix("--") {
         let name = long.split('=').next().unwrap_or_default();
@@ -73,7 +73,7 @@ fn is_option(options: &[&Arg], word: &str) -> bool {
         _ if joined.starts_with(char::is_whitespace) => false,
         "-o" => Format::from_str(joined, true).is_ok(),
         "-u" => joined.contains([':', '.']) && !joined.contains(' '),
-        // A mistyped path is no value either.
+        // A mistyped path after -f is still meant as the option.
         "-f" => {
             joined == "-"
                 || Path::new(joined).exists()
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
     use crate::args::Args;
 
-    /// What an argument of the innermost command gets from words with `|` between them.
+    /// Parses `line`, whose words are separated by `|`, and returns the argument `id` of the innermost command.
     fn given(line: &str, id: &str) -> Result<Option<String>, clap::Error> {
         let root = Args::command();
         let words = protect(&root, ["coracle"].into_iter().chain(line.split('|')).map(Into::into));

@@ -1,4 +1,4 @@
-//! `dev`: a cluster of real processes on this machine, to try things.
+//! The `dev` command, which runs a development cluster of real server processes on this machine.
 
 use std::ffi::OsString;
 use std::fs::{File, TryLockError};
@@ -22,31 +22,31 @@ const READY_WITHIN: Duration = Duration::from_secs(30);
 /// A node drains for 10 s when stopped.
 const STOP_WITHIN: Duration = Duration::from_secs(12);
 
-/// Real processes with data directories of their own; Ctrl-C stops them
+/// Run a local development cluster; Ctrl-C stops it
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  coracle dev\n  coracle dev --ephemeral\n  coracle dev --nodes 5 --base-port 9000\n  coracle dev --tls\n  \
-                        coracle dev --ephemeral --respawn    kill nodes as you like: they come back\n\n\
-                        Each node writes its log to DIR/NAME.log; its process id is in DIR/NAME.pid.\n\
-                        Kill one to see the others go on: kill -9 $(cat coracle-dev/n1.pid)"
+                        coracle dev --ephemeral --respawn    restart nodes automatically when you kill them\n\n\
+                        Each node is a separate process with its own data directory. Its log is DIR/NAME.log, and its process ID is in\n\
+                        DIR/NAME.pid. To test failover, kill a node: kill -9 $(cat coracle-dev/n1.pid)"
 )]
 pub struct Dev {
-    /// How many nodes: 1, 3 or 5 make sense
+    /// Number of nodes, typically 1, 3 or 5
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// Remove the data at the end
+    /// Delete the data on exit
     #[arg(long)]
     ephemeral: bool,
-    /// Start a node again when it ends, after a second
+    /// Restart a node one second after it exits
     #[arg(long)]
     respawn: bool,
-    /// Speak TLS with clients and between the nodes, with certificates made for it
+    /// Use TLS for client and peer connections, with generated certificates
     #[arg(long)]
     tls: bool,
-    /// Clients of the first node; its peers on the next, each further node 100 higher
+    /// Client port of the first node. Its peer port is one higher, and each further node adds 100 to both
     #[arg(long, default_value_t = 7070, value_parser = clap::value_parser!(u16).range(1..=i64::from(BASE_MAX)))]
     base_port: u16,
-    /// Where the data goes [default: ./coracle-dev, or a temporary directory with --ephemeral]
+    /// Directory for the nodes' data [default: ./coracle-dev, or a temporary directory with --ephemeral]
     #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
     data: Option<PathBuf>,
 }
@@ -55,9 +55,9 @@ struct Node {
     name: String,
     url: String,
     log: PathBuf,
-    /// Where its process id is, for `kill -9 $(cat n1.pid)`.
+    /// The file with the node's process ID, for `kill -9 $(cat n1.pid)`.
     pid: PathBuf,
-    /// How it is started, now and again.
+    /// The command line that starts and restarts the node.
     argv: Vec<OsString>,
     process: Running<'static>,
 }
@@ -72,7 +72,7 @@ impl Node {
 pub async fn run(dev: Dev) -> Result<(), Failure> {
     dev_ports::check(dev.base_port, dev.nodes)?;
     let signals = Signals::listen();
-    // Dropped, and with it removed, when this function ends.
+    // The temporary directory is removed when this is dropped.
     let mut temporary = None;
     let data = match (&dev.data, dev.ephemeral) {
         (Some(data), _) => data.clone(),
@@ -109,27 +109,28 @@ pub async fn run(dev: Dev) -> Result<(), Failure> {
             if dev.tls {
                 let _ = std::fs::remove_dir_all(data.join(dev_tls::FOLDER));
             }
-            // Only if nothing else is in it.
+            // This succeeds only if the directory is empty.
             let _ = std::fs::remove_dir(&data);
         }
     }
     result
 }
 
-/// Keep a second `dev` from the logs, process ids and data of this one, where the file system has locks.
+/// Creates and locks the directory, so that a second `dev` cannot overwrite its logs, PID files and data. File systems
+/// without locks are not protected.
 fn occupy(data: &Path) -> Result<File, Failure> {
     let folder = std::fs::create_dir_all(data).and_then(|()| File::open(data));
     let folder = folder.map_err(|e| Failure::Other(format!("{e} path={}", data.display())))?;
     if let Err(TryLockError::WouldBlock) = folder.try_lock() {
         return Err(Failure::Other(format!(
-            "another `coracle dev` runs in {}: choose another directory with --data",
+            "another `coracle dev` is running in {}: choose another directory with --data",
             data.display()
         )));
     }
     Ok(folder)
 }
 
-/// Arguments of `serve` for a node.
+/// Builds the `serve` arguments of the node with this zero-based `index`.
 fn arguments(base: u16, nodes: u16, index: u16, data: &Path) -> Vec<OsString> {
     let members: Vec<String> =
         (0..nodes).map(|i| format!("n{}=127.0.0.1:{}", i + 1, ports(base, i).1)).collect();
@@ -169,16 +170,16 @@ async fn start(
     Ok(())
 }
 
-/// Start a node, in a group of its own, so that Ctrl-C reaches us alone and we stop the nodes in order.
+/// Starts a node in its own process group, so that Ctrl-C reaches only this process, which then shuts the nodes down.
 async fn spawn(argv: &[OsString], log: &Path, pid: &Path) -> Result<Running<'static>, Failure> {
     let file = File::options().append(true).open(log)?;
-    // No node speaks to a service manager for all of them.
+    // A single node must not report readiness to the service manager on behalf of the whole cluster.
     let process = Command::new(argv).env_remove(NOTIFY_SOCKET).input(Vec::new()).log(file)?.start().await?;
     std::fs::write(pid, format!("{}\n", process.pid()))?;
     Ok(process)
 }
 
-/// Wait until every node serves.
+/// Waits until every node is ready. Fails if one exits, or after [`READY_WITHIN`].
 async fn ready(nodes: &mut [Node], tls: Option<&Certificates>) -> Result<(), Failure> {
     let end = Instant::now() + READY_WITHIN;
     for node in nodes {
@@ -213,7 +214,7 @@ fn died(node: &Node, status: ExitStatus) -> Failure {
     let text = String::from_utf8_lossy(&log);
     let lines: Vec<&str> = text.lines().collect();
     let tail = lines[lines.len().saturating_sub(5)..].join("\n  ");
-    Failure::Other(format!("{} ended: {status} log={}\n  {tail}", node.name, node.log.display()))
+    Failure::Other(format!("{} exited: {status} log={}\n  {tail}", node.name, node.log.display()))
 }
 
 fn print_hints(nodes: &[Node], tls: Option<&Certificates>) {
@@ -238,12 +239,12 @@ fn print_hints(nodes: &[Node], tls: Option<&Certificates>) {
     );
 }
 
-/// Tell when a node ends, and start it again if asked to, until somebody wants us to stop or none is left.
+/// Reports nodes that exit and, with `respawn`, restarts them. Returns on a stop signal, or when no node is left.
 async fn watch_over(nodes: &mut [Node], respawn: bool, signals: &Signals) {
     let ends = nodes.iter_mut().map(|node| async move {
         loop {
             let status = node.process.ended().await.status;
-            say!("coracle: {} ended: {status} log={}", node.name, node.log.display());
+            say!("coracle: {} exited: {status} log={}", node.name, node.log.display());
             if !respawn {
                 return;
             }
@@ -251,7 +252,7 @@ async fn watch_over(nodes: &mut [Node], respawn: bool, signals: &Signals) {
             match spawn(&node.argv, &node.log, &node.pid).await {
                 Ok(process) => node.process = process,
                 Err(failure) => {
-                    say!("coracle: {} cannot be started again", node.name);
+                    say!("coracle: cannot restart {}", node.name);
                     failure.report();
                     return;
                 }
@@ -265,12 +266,12 @@ async fn watch_over(nodes: &mut [Node], respawn: bool, signals: &Signals) {
     }
 }
 
-/// Ask every node to stop; kill those that do not.
+/// Sends SIGTERM to every node, and kills those that are still running after [`STOP_WITHIN`].
 async fn stop(nodes: &mut [Node]) {
     let stops = nodes.iter_mut().map(|node| async {
         node.process.pass_on(Signal::SIGTERM);
         if tokio::time::timeout(STOP_WITHIN, node.process.ended()).await.is_err() {
-            say!("coracle: {} does not stop, killing it", node.name);
+            say!("coracle: {} did not stop in time; killing it", node.name);
             node.process.pass_on(Signal::SIGKILL);
             node.process.ended().await;
         }

@@ -1,4 +1,5 @@
-//! The ports of `dev`, looked at before a node starts: whoever has one of them would answer in the place of that node.
+//! Assigns the ports of `dev`, and checks them before any node starts. Otherwise another process that listens on one
+//! of them would be mistaken for the node.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -9,12 +10,13 @@ use crate::exit::Failure;
 const STEP: u16 = 100;
 pub const BASE_MAX: u16 = 60000;
 
-/// Ports of a node: clients, peers.
+/// Returns the client port and the peer port of the node with this zero-based `index`.
 pub fn ports(base: u16, index: u16) -> (u16, u16) {
     let client = base + index * STEP;
     (client, client + 1)
 }
 
+/// Fails if one of the ports cannot be bound. The error suggests a free base port.
 pub fn check(base: u16, nodes: u16) -> Result<(), Failure> {
     let Some((port, error)) = first_taken(base, nodes) else { return Ok(()) };
     let free = (base..=BASE_MAX).step_by(1000).find(|base| first_taken(*base, nodes).is_none());

@@ -1,4 +1,5 @@
-//! The certificates of `dev --tls`. The authorities stay with the data; all else is made anew at each start.
+//! Generates the certificates of `dev --tls`. The CAs are kept with the data; node and client certificates are
+//! reissued at every start.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -8,12 +9,12 @@ use coracle_client::{TlsOptions, quote};
 use crate::cert::authority::{self, Authority, Side};
 use crate::exit::Failure;
 
-/// Its name in the directory of `dev`.
+/// The name of the certificate directory inside the data directory of `dev`.
 pub const FOLDER: &str = "dev-certs";
 const USER: &str = "dev";
 const DAYS: u32 = 365;
 
-/// Their directory.
+/// The absolute path of the certificate directory.
 pub struct Certificates(PathBuf);
 
 impl Certificates {
@@ -30,7 +31,7 @@ impl Certificates {
         ["pem", "key"].map(|ending| self.0.join(format!("{name}.{ending}")))
     }
 
-    /// Make those of a node; answers its arguments of `serve`.
+    /// Issues a node's certificate, and returns the node's TLS arguments for `serve`.
     pub fn for_node(&self, name: &str) -> Result<Vec<OsString>, Failure> {
         let hosts = ["127.0.0.1".to_owned(), "localhost".to_owned()];
         Authority::open(&self.0, Side::Nodes)?.issue(name, &hosts, DAYS, true)?;
@@ -55,7 +56,7 @@ impl Certificates {
         TlsOptions { ca_file: Some(nodes), ..TlsOptions::default() }
     }
 
-    /// For `export` of a shell.
+    /// The client's TLS environment variables, formatted for a shell's `export`.
     pub fn variables(&self) -> String {
         let ([pem, key], [_, nodes, _]) = (self.of(USER), Side::Nodes.files(&self.0));
         let [nodes, pem, key] = [nodes, pem, key].map(|file| quote(&file.to_string_lossy()));

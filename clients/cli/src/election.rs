@@ -1,4 +1,5 @@
-//! `elect`: lead while a command runs; `election`: look, observe, have somebody resign.
+//! The `elect` command, which campaigns and leads while a command runs, and the `election` command, which inspects
+//! elections and changes their leaders.
 
 use std::io::IsTerminal;
 
@@ -16,22 +17,22 @@ use crate::which::Beginning;
 use crate::{claim, input};
 
 const EXAMPLES: &str = "Examples:
-  coracle elect cron -- ./cron.sh                    on one machine of all that run this
-  coracle elect cron --value 10.0.0.7:80             lead until Ctrl-C, and say where
-  coracle elect cron --priority 10 --wait 0 -- true  only if nobody leads (else exit code 4)
+  coracle elect cron -- ./cron.sh                    run the script on only one of the machines that run this
+  coracle elect cron --value 10.0.0.7:80             lead until Ctrl-C, and publish an address
+  coracle elect cron --priority 10 --wait 0 -- true  run only if there is no leader; otherwise exit with code 4
 
-The command gets CORACLE_ELECTION_NAME, CORACLE_ELECTION_TOKEN and CORACLE_ELECTION_SESSION, and is stopped in time if
-the leadership is being lost, as under `coracle lock`.";
+The command gets the variables CORACLE_ELECTION_NAME, CORACLE_ELECTION_TOKEN and CORACLE_ELECTION_SESSION. As \
+with `coracle lock`, it is stopped before another candidate can become the leader.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Elect {
     /// Name of the election: any text up to 512 bytes
     name: String,
-    /// What to say as the leader; `-` is standard input [default: host and process id]
+    /// Value to publish as the leader; `-` reads standard input [default: host name and process ID]
     #[arg(long, value_name = "TEXT")]
     value: Option<String>,
-    /// Higher is elected first
+    /// Priority of this candidate; higher priorities are elected first
     #[arg(long, value_name = "0-255", default_value_t = 0)]
     priority: u8,
     #[command(flatten)]
@@ -40,35 +41,46 @@ pub struct Elect {
 
 #[derive(Debug, Subcommand)]
 pub enum Election {
-    /// List elections in which somebody leads
+    /// List elections that have a leader
     #[command(after_help = "Example:\n  coracle election ls")]
     Ls(Beginning),
-    /// Who leads, what it says, and who would follow
+    /// Show an election's leader, its value, and the other candidates
     #[command(
-        after_help = "Examples:\n  coracle election show cron\n  coracle election show cron -o raw    what the leader says"
+        after_help = "Examples:\n  coracle election show cron\n  coracle election show cron -o raw    print only the leader's value"
     )]
-    Show { name: String },
-    /// Follow an election
+    Show {
+        /// Name of the election
+        name: String,
+    },
+    /// Stream the changes of an election
     #[command(after_help = "Example:\n  coracle election observe cron")]
-    Observe { name: String },
-    /// Have a session stop leading, or leave the line
+    Observe {
+        /// Name of the election
+        name: String,
+    },
+    /// Make a session step down as the leader, or withdraw as a candidate
     #[command(after_help = "Example:\n  coracle election resign cron --session 7587d8aa00000001 --rejoin")]
     Resign {
+        /// Name of the election
         name: String,
+        /// Session that resigns
         #[arg(long, value_name = "ID")]
         session: SessionId,
-        /// Stand again, behind all others of the same priority
+        /// Campaign again, behind all other candidates of the same priority
         #[arg(long)]
         rejoin: bool,
     },
-    /// Make another session the leader
+    /// Transfer leadership to another session
     #[command(
         after_help = "Example:\n  coracle election transfer cron --from 7587d8aa00000001 --to 7587d8aa00000002"
     )]
     Transfer {
+        /// Name of the election
         name: String,
+        /// Session of the current leader
         #[arg(long, value_name = "SESSION")]
         from: SessionId,
+        /// Session that becomes the leader
         #[arg(long, value_name = "SESSION")]
         to: SessionId,
     },
@@ -107,7 +119,7 @@ pub async fn run(connection: &Connection, election: Election) -> Result<(), Fail
             let seen = client.election(name).show().await?;
             let is_raw = output.format() == Format::Raw && !std::io::stdout().is_terminal();
             match seen.leader.as_ref().map(|leader| &*leader.value.bytes) {
-                // Plain text is a line like any raw output; nothing is escaped for a program.
+                // Printable text is output as a line, like any raw output. Other values are piped unescaped.
                 Some(says) if is_raw && readable(says).as_bytes() != says => output::value(says),
                 _ => output.item(&seen, &fields(&seen)),
             }

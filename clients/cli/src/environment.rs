@@ -1,4 +1,5 @@
-//! The connection as variables, so that a `coracle` in a command that we run reaches the same cluster, as the same caller.
+//! Passes the connection options to child commands as environment variables, so that a nested `coracle` reaches the
+//! same cluster with the same credentials.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -9,9 +10,9 @@ use crate::connection::Connection;
 
 static HANDED_DOWN: OnceLock<Vec<(&str, Option<OsString>)>> = OnceLock::new();
 
-/// Give this connection to every command that is run from now on.
+/// Records `connection` for all child commands that are started from now on. Only the first call has an effect.
 pub fn hand_down(connection: &Connection) {
-    // The command may change its directory.
+    // Use absolute paths, because the child may change its working directory.
     let file = |path: Option<&PathBuf>| std::path::absolute(path?).ok().map(OsString::from);
     let all = [
         ("CORACLE_URL", Some(connection.url.clone().into())),
@@ -19,11 +20,12 @@ pub fn hand_down(connection: &Connection) {
         ("CORACLE_CERT", file(connection.cert.as_ref())),
         ("CORACLE_KEY", file(connection.cert.as_ref().and(connection.key.as_ref()))),
     ];
-    // A token that we have passed over is not the command's either.
+    // Unused credential variables are removed, so that the child does not use a token that this process ignored.
     let all = all.into_iter().filter(|(_, value)| value.is_some()).chain(connection.proof.variables());
     HANDED_DOWN.get_or_init(|| all.collect());
 }
 
+/// Sets the recorded variables on `command`.
 pub fn give_to(command: &mut Command) {
     for (name, value) in HANDED_DOWN.get().into_iter().flatten() {
         match value {

@@ -1,6 +1,7 @@
-//! The folder of a cluster that is thrown away.
+//! Manages the temporary data directory of `dev --ephemeral`.
 //!
-//! It is locked while the cluster runs. One that was killed leaves its folder, hundreds of megabytes: the next removes it.
+//! The directory is locked while the cluster runs. A cluster that is killed leaves hundreds of megabytes behind, so
+//! the next one removes unlocked directories.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -10,14 +11,14 @@ use tempfile::TempDir;
 
 const PREFIX: &str = "coracle-dev-";
 
-/// Dropped, and with it removed, when the cluster has ended.
+/// A locked temporary directory, which is removed when this is dropped.
 pub struct Ephemeral {
     folder: TempDir,
     _lock: File,
 }
 
 impl Ephemeral {
-    /// A new folder, beside which nothing is left of clusters that were killed.
+    /// Creates the directory, after removing those that killed clusters left behind.
     pub fn new() -> std::io::Result<Self> {
         let all = std::env::temp_dir();
         for folder in abandoned(&all) {
@@ -31,7 +32,7 @@ impl Ephemeral {
     fn in_folder(all: &Path) -> std::io::Result<Self> {
         let folder = tempfile::Builder::new().prefix(PREFIX).tempdir_in(all)?;
         let lock = File::open(folder.path())?;
-        // Without locks nobody can tell that it is abandoned, either.
+        // If the file system has no locks, `is_abandoned` cannot lock the directory either, and leaves it alone.
         let _ = lock.try_lock();
         Ok(Self { folder, _lock: lock })
     }
@@ -41,12 +42,12 @@ impl Ephemeral {
     }
 }
 
-/// Folders of ours in which there were nodes, and nobody holds a lock any more.
+/// Lists this user's `dev` directories that contain node data and that no process has locked.
 fn abandoned(all: &Path) -> Vec<PathBuf> {
     let own = rustix::process::geteuid().as_raw();
     let ours = |entry: &fs::DirEntry| {
         let named = entry.file_name().to_string_lossy().starts_with(PREFIX);
-        // Of a link it says that it is one.
+        // `DirEntry::metadata` does not follow symbolic links.
         named && entry.metadata().is_ok_and(|is| is.is_dir() && is.uid() == own)
     };
     let entries = fs::read_dir(all).into_iter().flatten().flatten();
@@ -54,13 +55,13 @@ fn abandoned(all: &Path) -> Vec<PathBuf> {
 }
 
 fn is_abandoned(folder: &Path) -> bool {
-    // The cluster first: a node of a running one may be down for a moment.
+    // Check the cluster's lock first: the nodes of a running cluster may be down briefly.
     let Ok(cluster) = File::open(folder) else { return false };
     if cluster.try_lock().is_err() {
         return false;
     }
     let nodes = (1..=9).filter_map(|node| File::open(folder.join(format!("n{node}/log/lock"))).ok());
-    // A folder without any is one that somebody has made just now.
+    // A directory without nodes has only just been created.
     let free: Vec<bool> = nodes.map(|lock| lock.try_lock().is_ok()).collect();
     !free.is_empty() && free.iter().all(|free| *free)
 }

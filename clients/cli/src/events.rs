@@ -1,20 +1,20 @@
-//! `events`: the changes of all families on one stream.
+//! The `events` command, which streams the changes of all resource types.
 
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::kv_watch::follow;
 
-/// Every change of keys, sessions and locks, as it happens
+/// Stream the changes of all resource types
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  coracle events\n  coracle events --family locks -o ndjson")]
 pub struct Events {
-    /// Only this family: kv, sessions, locks
-    #[arg(long, value_name = "FAMILY")]
+    /// Resource type to include, such as kv, sessions or locks [default: all]
+    #[arg(long, value_name = "TYPE")]
     family: Option<String>,
-    /// Only names and keys that start with this
+    /// Prefix of the names and keys to include
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
-    /// Changes after this revision [default: from now on]
+    /// Revision after which to start [default: only new changes]
     #[arg(long, value_name = "REVISION")]
     after: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! What `kv import` leaves out by name: version control metadata, and the patterns of `--exclude`.
+//! Decides which paths `kv import` skips by name: version control metadata, and matches of `--exclude`.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ const VERSION_CONTROL: [&str; 10] =
 
 #[derive(Debug, Default, clap::Args)]
 pub struct Filter {
-    /// Skip files and directories that match this pattern, such as '*.bak' or 'secrets/'. Can be repeated
+    /// Pattern of files and directories to skip, such as '*.bak' or 'secrets/'; can be repeated
     #[arg(long, value_name = "PATTERN", value_parser = Exclude::parse)]
     exclude: Vec<Exclude>,
     /// Also import version control metadata, such as .git, which may contain credentials

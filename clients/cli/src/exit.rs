@@ -1,4 +1,4 @@
-//! Exit codes.
+//! Defines the exit codes, and the error type that all commands return.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -11,29 +11,29 @@ pub const USAGE: u8 = 2;
 pub const NOT_FOUND: u8 = 3;
 /// A condition failed, or a claim was not granted.
 pub const REFUSED: u8 = 4;
-/// No node answers, or none can.
+/// No node responded, or none can serve the request.
 pub const UNAVAILABLE: u8 = 5;
-/// The cluster does not know us, or no role allows it.
+/// Authentication failed, or no role permits the request.
 pub const NOT_ALLOWED: u8 = 6;
 pub const WAIT_RAN_OUT: u8 = 124;
 pub const CLAIM_LOST: u8 = 125;
-/// The next three are those of a shell.
+/// This code and the next two have the same meaning as in a shell.
 pub const NOT_EXECUTABLE: u8 = 126;
 pub const NO_SUCH_COMMAND: u8 = 127;
 pub const INTERRUPTED: u8 = 130;
 
-/// Why a command ends other than well.
+/// Why a command ends early, which determines its message and exit code.
 #[derive(Debug)]
 pub enum Failure {
-    /// A call failed.
+    /// A request failed.
     Client(Error),
-    /// The arguments make no sense together.
+    /// The arguments are invalid. Exits with [`USAGE`].
     Usage(String),
-    /// Anything else, in words.
+    /// Any other error, with its message. Exits with [`ERROR`].
     Other(String),
-    /// Words, with a code of their own.
+    /// A message with a specific exit code.
     Coded(u8, String),
-    /// Everything was said already.
+    /// Only an exit code; any message has already been printed.
     Exit(u8),
 }
 
@@ -47,10 +47,10 @@ impl Failure {
         }
     }
 
-    /// Say it and leave.
+    /// Prints the message, if any, and returns the exit code.
     pub fn report(self) -> ExitCode {
         match &self {
-            // Whoever does not read it does not want it.
+            // Ignore write errors: a reader that closed the pipe does not want the output.
             Failure::Client(Error::Shown(line)) => drop(writeln!(std::io::stdout(), "{line}")),
             Failure::Client(error) => say!("coracle: {error}"),
             Failure::Usage(text) | Failure::Other(text) | Failure::Coded(_, text) => say!("coracle: {text}"),
@@ -60,6 +60,7 @@ impl Failure {
     }
 }
 
+/// Maps a client error to its exit code.
 pub fn code_of(error: &Error) -> u8 {
     match error {
         Error::Problem(problem) => match problem.status {
@@ -88,7 +89,7 @@ impl From<Error> for Failure {
 
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
-        // Whoever read our output has enough of it.
+        // The reader closed the pipe, as `head` does. That is not an error.
         if error.kind() == std::io::ErrorKind::BrokenPipe {
             return Failure::Exit(0);
         }

@@ -1,4 +1,4 @@
-//! `kv export`: keys as a directory tree, all at one revision.
+//! The `kv export` command, which writes keys to a directory tree. All keys are read at the same revision.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -24,28 +24,31 @@ pub const EXAMPLES: &str = "Examples:
   coracle kv export ./copy --prefix app/etc/
   coracle kv export ./copy --prefix app/etc/ --revision 41
 
-A key PREFIXa/b becomes the file a/b below DIR; a key that ends with / becomes a directory. All files show one \
-revision. Each file appears whole or not at all, and one that is there already, byte for byte, is left alone: a run \
-that was interrupted can simply be repeated. Files that are not in the store are left alone too. Keys that cannot be \
-files (a part that is empty, . or .., a zero byte, too long, a file and a folder of one name) \
-are named and the exit code is 1.
-Content types other than plain text and bytes are noted for `kv import`, in ..content-types.json of each folder.";
+The key PREFIXa/b becomes the file DIR/a/b, and a key that ends with / becomes a directory. All keys are read \
+at the same revision. Each file is written atomically, and files that already have the right content are not \
+rewritten, so it is safe to repeat an interrupted export. Files without a matching key are left unchanged.
 
-/// What the system takes of a path, less the name of a draft or of the content types beside a file.
+Keys that cannot be files are reported, and the exit code is 1. These are keys with a zero byte, with a path \
+segment that is empty, . or .., that are too long, or that would be both a file and a directory.
+
+Content types other than plain text and binary are saved for `kv import`, in a file named ..content-types.json \
+in each directory.";
+
+/// The system's maximum path length, minus room for the name of a temporary file or of the content types file.
 const PATH_BYTES: usize = if cfg!(target_os = "linux") { 4096 } else { 1024 } - 32;
 
 #[derive(Debug, clap::Args)]
 pub struct Export {
-    /// Created if it does not exist
+    /// Directory to write to; created if it does not exist
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Which keys; this part of them is left out of the paths
+    /// Prefix of the keys to export; it is removed from the file paths
     #[arg(long, default_value = "", value_name = "PREFIX")]
     prefix: OsString,
-    /// As they were at this revision
+    /// Revision at which to read the keys [default: the latest]
     #[arg(long, value_name = "REVISION")]
     revision: Option<u64>,
-    /// Requests at once
+    /// Number of concurrent requests
     #[arg(long, default_value_t = 16, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     parallel: u16,
 }
@@ -64,7 +67,7 @@ struct Summary {
 
 pub async fn run(connection: &Connection, args: Export) -> Result<(), Failure> {
     if connection.curl {
-        say!("coracle: the line notes no content types");
+        say!("coracle: the printed command does not save content types");
         let folder = std::path::absolute(&args.directory)?;
         let revision = args.revision.map(|revision| revision.to_string()).unwrap_or_default();
         let variables = [
@@ -92,7 +95,7 @@ pub async fn run(connection: &Connection, args: Export) -> Result<(), Failure> {
         |key: &&Vec<u8>| matches!(writer.target(&key[prefix.len()..]), Ok(Target::Directory(_)));
     for key in keys.iter().filter(is_directory) {
         if !read(&kv, key, revision).await?.bytes.is_empty() {
-            say!("coracle: it becomes a directory, without its value key={}", readable(key));
+            say!("coracle: the key becomes a directory, so its value is not exported key={}", readable(key));
         }
     }
     if keys.iter().any(|key| {
@@ -132,8 +135,8 @@ pub async fn run(connection: &Connection, args: Export) -> Result<(), Failure> {
     if summary.unmappable > 0 { Err(Failure::Exit(ERROR)) } else { Ok(()) }
 }
 
-/// It is a backup: when it is said to be done, a power cut leaves it whole. One sync for all files; one for each takes a
-/// thousand times as long.
+/// Syncs the export to disk, so that a backup that was reported as complete survives a power failure. It syncs the
+/// whole file system once, because syncing each file takes a thousand times as long.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
 fn make_durable(directory: &Path) -> Result<(), Failure> {
     #[cfg(target_os = "linux")]
@@ -148,20 +151,23 @@ fn make_durable(directory: &Path) -> Result<(), Failure> {
 async fn read(kv: &Kv, key: &[u8], revision: u64) -> Result<Value, Failure> {
     match kv.get(key).revision(revision).await {
         Ok(Some(entry)) => Ok(entry.value.unwrap_or_else(|| "".into())),
-        Ok(None) => Err(Failure::Other(format!("listed but not there key={}", readable(key)))),
+        Ok(None) => Err(Failure::Other(format!(
+            "the key was listed, but was not found when it was read key={}",
+            readable(key)
+        ))),
         Err(error) if error.code() == Some(Code::Compacted) => Err(Failure::Other(format!(
-            "revision {revision} was compacted before all of it was read; run it again to go on"
+            "revision {revision} was compacted during the export; run the command again to continue"
         ))),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Writes below one directory and nowhere else.
+/// Writes files below one directory, and never outside it.
 struct TreeWriter<'a> {
     root: &'a Path,
-    /// Of its absolute path, by which drafts of files are made.
+    /// The length of the root's absolute path. Temporary files are created by absolute path.
     root_bytes: usize,
-    /// Directories, relative to the root, known to be real directories.
+    /// Paths, relative to the root, that are known to be directories and not symbolic links.
     checked: HashSet<PathBuf>,
 }
 
@@ -176,8 +182,8 @@ impl<'a> TreeWriter<'a> {
         if self.root_bytes + name.len() > PATH_BYTES { Err(Unmappable::LongPath) } else { target(name) }
     }
 
-    /// The keys that become files, with their paths. Directories are made at once; keys that cannot be files
-    /// are named.
+    /// Returns the keys that become files, with their paths. Creates the directories for keys that end with `/`, and
+    /// reports keys that cannot be files.
     fn plan(
         &mut self,
         keys: &[Vec<u8>],
@@ -205,18 +211,21 @@ impl<'a> TreeWriter<'a> {
                 }
                 Ok(Target::File(_)) => {
                     summary.unmappable += 1;
-                    say!("coracle: cannot be a file: there is a folder of that name key={}", readable(key));
+                    say!(
+                        "coracle: cannot export the key as a file: other keys need a directory with that name key={}",
+                        readable(key)
+                    );
                 }
                 Err(why) => {
                     summary.unmappable += 1;
-                    say!("coracle: cannot be a file: {why} key={}", readable(key));
+                    say!("coracle: cannot export the key as a file: {why} key={}", readable(key));
                 }
             }
         }
         Ok(files)
     }
 
-    /// Write the lists of content types, and remove those that have become empty.
+    /// Writes the content types files, and removes those that have become empty.
     fn note(&mut self, types: ContentTypes) -> Result<(), Failure> {
         for (path, listed) in types.0 {
             if !listed.is_empty() {
@@ -229,7 +238,7 @@ impl<'a> TreeWriter<'a> {
         Ok(())
     }
 
-    /// Make a directory and its parents, none of which may be a link.
+    /// Creates a directory and its parents. Fails if one of them is a symbolic link.
     fn directory(&mut self, path: &Path) -> Result<(), Failure> {
         let mut parents: Vec<&Path> = path.ancestors().filter(|p| !p.as_os_str().is_empty()).collect();
         parents.reverse();
@@ -250,7 +259,7 @@ impl<'a> TreeWriter<'a> {
         Ok(())
     }
 
-    /// Write a file whole or not at all; false if it was there already with this content.
+    /// Writes a file atomically. Returns `false` if it already had this content.
     fn write(&mut self, path: &Path, content: &[u8]) -> Result<bool, Failure> {
         if let Some(parent) = path.parent() {
             self.directory(parent)?;
@@ -260,7 +269,10 @@ impl<'a> TreeWriter<'a> {
         let there = fs::symlink_metadata(&full);
         match &there {
             Ok(there) if there.is_dir() => {
-                return Err(Failure::Other(format!("a directory is in the way path={}", full.display())));
+                return Err(Failure::Other(format!(
+                    "cannot write the file: a directory has that name path={}",
+                    full.display()
+                )));
             }
             Ok(there) if there.is_file() && there.len() == content.len() as u64 => {
                 let same = fs::read(&full).map_err(|error| failed(&error))? == content;
@@ -275,7 +287,7 @@ impl<'a> TreeWriter<'a> {
             .prefix(".coracle-")
             .tempfile_in(folder)
             .map_err(|error| failed(&error))?;
-        // A new file is for its owner alone; one that is replaced stays as open as somebody has made it.
+        // A new file is readable only by its owner. A replaced file keeps its mode.
         if let Some(there) = there.ok().filter(fs::Metadata::is_file) {
             let mode = fs::Permissions::from_mode(there.permissions().mode() & 0o777);
             // Some file systems have no modes.

@@ -1,4 +1,4 @@
-//! `fence`: check a token for a store that cannot do so itself.
+//! The `fence` command, which checks fencing tokens on behalf of stores that cannot check them.
 
 use clap::Subcommand;
 
@@ -9,23 +9,27 @@ use crate::which::{Beginning, Which};
 
 #[derive(Debug, Subcommand)]
 pub enum Fence {
-    /// Let a token pass unless a newer one was seen: then the exit code is 4
+    /// Check a fencing token; exits with code 4 if the resource has seen a newer one
     #[command(
         after_help = "Example:\n  coracle fence check printer-7 \"$CORACLE_LOCK_TOKEN\" && lp report.pdf"
     )]
     Check {
+        /// Name of the fenced resource
         resource: String,
-        /// The fencing token of whoever wants to write
+        /// Fencing token of the client that is about to write
         #[arg(value_name = "TOKEN")]
         of: u64,
     },
-    /// List resources
+    /// List fenced resources
     #[command(after_help = "Example:\n  coracle fence ls -o ndjson")]
     Ls(Beginning),
-    /// The newest token that a resource has seen
+    /// Show the newest fencing token that a resource has seen
     #[command(after_help = "Example:\n  coracle fence show printer-7")]
-    Show { resource: String },
-    /// Forget what a resource has seen
+    Show {
+        /// Name of the fenced resource
+        resource: String,
+    },
+    /// Delete the fencing token recorded for a resource
     #[command(after_help = "Examples:\n  coracle fence rm printer-7\n  coracle fence rm --prefix build-")]
     Rm(Which),
 }

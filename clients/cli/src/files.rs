@@ -1,8 +1,8 @@
-//! Files as keys and keys as files, for any bytes in names.
+//! Maps files to keys and keys to files, for `kv import` and `kv export`. Names may contain any bytes.
 //!
-//! A file `a/b` below the directory is the key `prefix` + `a/b`. An empty directory `a/` is the key
-//! `prefix` + `a/` without a value; other directories are there because something is in them. Links
-//! are followed as long as they stay within the directory. Modes, owners and times are not kept.
+//! The file `a/b` below the directory is the key `prefix` + `a/b`. An empty directory `a/` is the key `prefix` + `a/`
+//! with an empty value; other directories are implied by their contents. Symbolic links are followed as long as they
+//! stay within the directory. Modes, owners and timestamps are not preserved.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -16,30 +16,30 @@ use crate::exclude::Filter;
 /// Content type of the key of an empty directory.
 pub const DIRECTORY: &str = "application/x-directory";
 
-/// One thing to import.
+/// A file or empty directory to import.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// Without links.
+    /// The path with symbolic links resolved.
     pub path: PathBuf,
     pub key: Vec<u8>,
     /// Size of a file; `None` for an empty directory.
     pub size: Option<u64>,
 }
 
-/// A directory tree as it was found.
+/// The result of scanning a directory tree.
 #[derive(Debug, Default)]
 pub struct Tree {
     /// In key order.
     pub found: Vec<Found>,
-    /// What is left out, and why.
+    /// The skipped paths, each with the reason.
     pub skipped: Vec<(PathBuf, &'static str)>,
 }
 
-/// Everything below `root` that `filter` lets through.
+/// Scans `root` recursively, skipping the paths that `filter` excludes.
 pub fn walk(root: &Path, prefix: &[u8], filter: &Filter) -> io::Result<Tree> {
     let mut tree = Tree::default();
     let top = root.canonicalize().map_err(|error| at(root, &error))?;
-    // Each with those that led to it: a link to one of them is a circle.
+    // Each pending directory carries its ancestors. A link to one of them is a cycle.
     let mut folders = vec![(top.clone(), prefix.to_vec(), Vec::new())];
     while let Some((folder, base, mut way)) = folders.pop() {
         way.push(folder.clone());
@@ -83,20 +83,20 @@ enum Item {
 
 fn look(item: &fs::DirEntry, top: &Path, way: &[PathBuf], filter: &Filter) -> io::Result<Item> {
     let (name, mut path) = (item.file_name(), item.path());
-    // Kubernetes keeps the versions of a mounted folder under such names, and links to them.
+    // Kubernetes stores the versions of a mounted volume under such names, and links to them.
     if name.as_bytes().starts_with(b"..") {
         return Ok(Item::Skipped("its name begins with .."));
     }
     if item.file_type()?.is_symlink() {
         path = match path.canonicalize() {
             Ok(target) if !target.starts_with(top) => {
-                return Ok(Item::Skipped("a link out of the directory"));
+                return Ok(Item::Skipped("the link points outside the directory"));
             }
             Ok(target) => target,
-            Err(_) => return Ok(Item::Skipped("a link that cannot be followed")),
+            Err(_) => return Ok(Item::Skipped("the link cannot be followed")),
         };
     }
-    // A link must not bring in what is left out under its real name.
+    // A link must not import a file that is excluded under its real name.
     if let Some(why) = path.strip_prefix(top).ok().and_then(|real| filter.reason(top, real)) {
         return Ok(Item::Skipped(why));
     }
@@ -106,7 +106,7 @@ fn look(item: &fs::DirEntry, top: &Path, way: &[PathBuf], filter: &Filter) -> io
     } else if !metadata.is_dir() {
         Item::Skipped("neither a file nor a directory")
     } else if way.contains(&path) {
-        Item::Skipped("links lead in a circle")
+        Item::Skipped("the links form a cycle")
     } else if name == "lost+found" && !fs::read_dir(&path).is_ok_and(|mut items| items.next().is_some()) {
         Item::Skipped("it belongs to the file system")
     } else {
@@ -118,7 +118,7 @@ fn at(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error} path={}", path.display()))
 }
 
-/// What a key is below the directory of an export.
+/// The file or directory that a key is exported to, relative to the export directory.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Target {
     File(PathBuf),
@@ -129,12 +129,12 @@ pub enum Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unmappable {
     Empty,
-    /// It starts with `/`, or holds `//`.
+    /// The key starts with `/`, or contains `//`.
     EmptyPart,
-    /// It holds a part `.` or `..`.
+    /// The key has a segment `.` or `..`.
     DotPart,
     Nul,
-    /// A part is longer than 255 bytes.
+    /// A segment is longer than 255 bytes.
     LongPart,
     LongPath,
     Reserved,
@@ -143,19 +143,19 @@ pub enum Unmappable {
 impl std::fmt::Display for Unmappable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Unmappable::Empty => "nothing is left of it without the prefix",
-            Unmappable::EmptyPart => "it has an empty part",
-            Unmappable::DotPart => "it has a part . or ..",
-            Unmappable::Reserved => "content types are kept under that name",
-            Unmappable::Nul => "it holds a zero byte",
-            Unmappable::LongPath => "it is longer than a path may be",
-            Unmappable::LongPart => "it has a part longer than 255 bytes",
+            Unmappable::Empty => "it is empty after removing the prefix",
+            Unmappable::EmptyPart => "it has an empty path segment",
+            Unmappable::DotPart => "it has a path segment . or ..",
+            Unmappable::Reserved => "that name is reserved for the content types file",
+            Unmappable::Nul => "it contains a zero byte",
+            Unmappable::LongPath => "it exceeds the maximum path length",
+            Unmappable::LongPart => "it has a path segment longer than 255 bytes",
         })
     }
 }
 
-/// The path, relative to the directory of the export, of a key without its prefix. Nothing it answers can
-/// lead outside of that directory.
+/// Maps a key, without its prefix, to a path relative to the export directory. The path never leads outside that
+/// directory.
 pub fn target(key: &[u8]) -> Result<Target, Unmappable> {
     let (parts, directory) = match key.strip_suffix(b"/") {
         Some(parts) => (parts, true),
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(target(b"...\n\\"), Ok(Target::File("...\n\\".into())));
     }
 
-    /// Names that a file can have: any bytes but `/` and zero.
+    /// Generates valid file names: any bytes except `/` and zero.
     fn name() -> impl Strategy<Value = Vec<u8>> {
         let byte = any::<u8>().prop_filter("no slash, no zero", |byte| *byte != b'/' && *byte != 0);
         proptest::collection::vec(byte, 1..20)
@@ -249,7 +249,7 @@ mod tests {
                 prop_assert_eq!(found.size.is_some(), is_file);
                 seen.insert(path, is_file);
             }
-            // Every file is there; a directory is there itself, or by what is in it.
+            // Every file has a key. A directory has its own key, or is implied by its contents.
             for (path, is_file) in expect {
                 let is_there = if is_file {
                     seen.get(&path) == Some(&true)

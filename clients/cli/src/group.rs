@@ -1,4 +1,4 @@
-//! `group`: be a member, look who is there.
+//! The `group` command, which joins groups and lists their members.
 
 use clap::Subcommand;
 use coracle_client::api::{Group as Shown, Span};
@@ -14,40 +14,48 @@ use crate::which::Beginning;
 
 #[derive(Debug, Subcommand)]
 pub enum Group {
-    /// Be a member of a group until interrupted
+    /// Join a group, and stay a member until interrupted
     #[command(after_help = "Example:\n  coracle group join workers w1 --payload 10.0.0.7:8080")]
     Join {
+        /// Name of the group
         group: String,
+        /// ID of the group member
         id: String,
-        /// What it says of itself, at most 4 KiB; `-` is standard input
+        /// Data to publish for this member, at most 4 KiB; `-` reads standard input
         #[arg(long, value_name = "TEXT", default_value = "")]
         payload: String,
-        /// How long it stays when this process is gone
+        /// How long the membership lasts after this process dies
         #[arg(long, value_name = "DURATION", default_value = "15s")]
         ttl: Span,
     },
     /// List groups
     #[command(after_help = "Example:\n  coracle group ls -o ndjson")]
     Ls(Beginning),
-    /// Who is in a group
+    /// Show the members of a group
     #[command(after_help = "Examples:\n  coracle group show workers\n  \
-                            coracle group show workers --min 3 --wait 1m      once three are there\n  \
-                            coracle group show workers --slots 16             and whose share is what")]
+                            coracle group show workers --min 3 --wait 1m      wait until there are three members\n  \
+                            coracle group show workers --slots 16             also show how 16 slots are assigned")]
     Show {
+        /// Name of the group
         group: String,
-        /// Wait until so many are there
+        /// Number of members to wait for
         #[arg(long, requires = "wait", conflicts_with = "slots")]
         min: Option<u64>,
-        /// How long to wait for them
+        /// How long to wait for --min members
         #[arg(long, value_name = "DURATION", requires = "min")]
         wait: Option<Span>,
-        /// Divide so many slots among them
+        /// Number of slots to divide among the members
         #[arg(long)]
         slots: Option<u64>,
     },
-    /// Take a member out
+    /// Remove a member from a group
     #[command(after_help = "Example:\n  coracle group rm workers w1")]
-    Rm { group: String, id: String },
+    Rm {
+        /// Name of the group
+        group: String,
+        /// ID of the group member
+        id: String,
+    },
 }
 
 pub async fn run(connection: &Connection, group: Group) -> Result<(), Failure> {
@@ -71,21 +79,21 @@ pub async fn run(connection: &Connection, group: Group) -> Result<(), Failure> {
                 connection.output().item(&joined, &fields)?;
             }
             let (group, id) = (readable(group.as_bytes()), readable(id.as_bytes()));
-            say!("coracle: a member until interrupted group={group} id={id}");
+            say!("coracle: joined the group until interrupted group={group} id={id}");
             let mut ups_and_downs = membership.changes();
             loop {
                 tokio::select! {
                     () = signals.stop() => break,
                     () = membership.removed() => {
                         let why = membership.refusal().map(|why| format!(": {why}")).unwrap_or_default();
-                        say!("coracle: taken out of the group{why} group={group} id={id}");
+                        say!("coracle: removed from the group{why} group={group} id={id}");
                         return Err(Failure::Exit(CLAIM_LOST));
                     }
                     changed = ups_and_downs.changed() => {
                         let now = ups_and_downs.borrow_and_update().is_some();
                         match changed {
-                            Ok(()) if now => say!("coracle: a member again group={group} id={id}"),
-                            Ok(()) => say!("coracle: no member any more, coming back group={group} id={id}"),
+                            Ok(()) if now => say!("coracle: rejoined the group group={group} id={id}"),
+                            Ok(()) => say!("coracle: membership lost; rejoining group={group} id={id}"),
                             Err(_) => break,
                         }
                     }
@@ -104,7 +112,7 @@ pub async fn run(connection: &Connection, group: Group) -> Result<(), Failure> {
             let shown = match (min, wait, slots) {
                 (Some(min), Some(wait), _) => {
                     let Some(shown) = group.wait_for(min, wait.into()).await? else {
-                        say!("coracle: they are not there in time min={min}");
+                        say!("coracle: timed out waiting for enough group members min={min}");
                         return Err(Failure::Exit(WAIT_RAN_OUT));
                     };
                     shown

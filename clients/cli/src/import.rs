@@ -1,4 +1,4 @@
-//! `kv import`: a directory tree into the store.
+//! The `kv import` command, which imports a directory tree as keys.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -23,26 +23,30 @@ pub const EXAMPLES: &str = "Examples:
   coracle kv import /usr/share/doc --prefix doc/ --skip-too-large
   coracle kv import ./checkout --prefix app/ --exclude '*.md' --exclude secrets/ --dry-run
 
-A file a/b becomes the key PREFIXa/b with the file's bytes; names may be any bytes. An empty directory becomes the
-key of its path with / at the end. Links are followed within DIR. Other links, special files and names that begin
-with .. are skipped and named. Content types are those that `kv export` noted, or that the keys have; modes and times
-are not kept. Only what differs is written, so a run that was interrupted can simply be repeated. Up to 128 changes
-that fit into a request of 4 MiB are one step: nobody sees a part of them.
+The file DIR/a/b becomes the key PREFIXa/b, with the file's content as its value. Names may contain any bytes. \
+An empty directory becomes a key that ends with /. Symbolic links are followed within DIR. Other links, special \
+files and names that begin with .. are skipped and reported. Content types are taken from the files that \
+`kv export` saved, or else from the existing keys. Modes and timestamps are not preserved.
 
-Version control metadata (.git, .hg, .svn and the like) is skipped and named too. An --exclude pattern without / matches
-a name at any depth, and one with / matches the path below DIR. A / at the end matches only directories.";
+Only keys that differ are written, so it is safe to repeat an interrupted import. Up to 128 changes that fit \
+into a 4 MiB request are applied atomically; larger imports are written key by key.
+
+Version control metadata (such as .git, .hg and .svn) is also skipped and reported. An --exclude pattern \
+without / matches a name at any depth, and one with / matches the path below DIR. A trailing / matches only \
+directories.";
 
 #[derive(Debug, clap::Args)]
 pub struct Import {
+    /// Directory to import
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// What every key starts with
+    /// Prefix to add to every key
     #[arg(long, default_value = "", value_name = "PREFIX")]
     prefix: OsString,
-    /// Requests at once
+    /// Number of concurrent requests
     #[arg(long, default_value_t = 16, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     parallel: u16,
-    /// Leave out what is over the limits of the server, in place of refusing all
+    /// Skip files that exceed the server's limits, instead of aborting the import
     #[arg(long)]
     skip_too_large: bool,
     #[command(flatten)]
@@ -59,7 +63,7 @@ struct Summary {
     bytes: u64,
     written: u64,
     unchanged: u64,
-    /// Revisions that the writes took.
+    /// The number of revisions that the writes created.
     steps: u64,
     skipped: u64,
     too_large: u64,
@@ -67,7 +71,7 @@ struct Summary {
     revision: u64,
 }
 
-/// A write that `--dry-run` leaves undone.
+/// A write that `--dry-run` reports instead of performing.
 #[derive(Debug, Serialize)]
 struct Planned {
     key: String,
@@ -93,7 +97,7 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
         say!("coracle: skipped: {why} path={}", readable(bytes(path.as_os_str())));
     }
     if let Some(file) = found.first().filter(|_| prefix.last().is_some_and(u8::is_ascii_alphanumeric)) {
-        say!("coracle: the prefix has no / at its end, so keys are like {}", readable(&file.key));
+        say!("coracle: the prefix does not end with /, so keys will look like {}", readable(&file.key));
     }
     let mut summary = Summary { skipped: skipped.len() as u64, ..Summary::default() };
     let mut existing = HashSet::new();
@@ -101,7 +105,10 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
         let limits = client.limits_v2().await?;
         summary.too_large = found.extract_if(.., |file| is_refused(file, &limits)).count() as u64;
         if summary.too_large > 0 && !args.skip_too_large {
-            say!("coracle: nothing was imported; --skip-too-large leaves these {} out", summary.too_large);
+            say!(
+                "coracle: nothing was imported; use --skip-too-large to skip the {} file(s) over the limits",
+                summary.too_large
+            );
             return Err(Failure::Exit(ERROR));
         }
         let (entries, _) = kv.list(prefix).keys_only().limit(limits.list_items_max).entries().await?;
@@ -154,7 +161,7 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
     connection.output().item(&summary, &fields)
 }
 
-/// Whether it is over the limits, which is said.
+/// Whether the file or its key exceeds the server's limits. If so, this also prints a message.
 fn is_refused(file: &Found, limits: &LimitsV2) -> bool {
     let (size, key) = (file.size.unwrap_or(0), file.key.len() as u64);
     let is_over = size > limits.value_bytes_max || key > limits.key_bytes_max;
@@ -169,7 +176,7 @@ fn is_refused(file: &Found, limits: &LimitsV2) -> bool {
     is_over
 }
 
-/// What has to be written for a file, if the store does not have it already.
+/// Returns the write for a file, or `None` if the key already has the same value and content type.
 async fn change(
     kv: &Kv,
     file: &Found,
@@ -183,7 +190,7 @@ async fn change(
         })?),
     };
     let stored = if exists { kv.get(&file.key).await?.and_then(|entry| entry.value) } else { None };
-    // A type that somebody chose stays; one that was guessed from the bytes is guessed again.
+    // Keep a content type that was set explicitly. One that was inferred from the value is inferred again.
     let chosen = stored.clone().filter(|stored| *stored != Value::untyped(stored.bytes.clone()));
     if let Some(content_type) = noted.or(chosen.map(|stored| stored.content_type)) {
         value.content_type = content_type;

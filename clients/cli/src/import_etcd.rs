@@ -1,6 +1,7 @@
-//! `import-etcd`: the keys and leases of etcd into the store.
+//! The `import-etcd` command, which imports keys and leases from a running etcd or an etcd snapshot.
 //!
-//! All is read first and compared with what is here, so that what would be refused is refused before the first write.
+//! The whole source is read and compared with the destination first, so that conflicts and oversized keys fail the
+//! import before its first write.
 
 mod gateway;
 mod plan;
@@ -26,29 +27,30 @@ const EXAMPLES: &str = "Examples:
   coracle import-etcd https://etcd1:2379 --etcd-cacert ca.pem --etcd-user root --prefix /service/
   coracle import-etcd snapshot.db
 
-Keys keep their values and leases, leases their ids and times to live, which begin anew. The revision here is first \
-raised above that of the source; keys get new revisions, and version 1. Nothing is deleted, and only what differs is \
-written, so a run that was interrupted can simply be repeated. The keys are held in memory meanwhile.
+Keys keep their values and leases. Leases keep their IDs and TTLs, and each TTL restarts. Coracle's revision is \
+first raised above the source's; keys get new revisions and version 1. Nothing is deleted, and only keys that \
+differ are written, so it is safe to repeat an interrupted import. All keys are held in memory during the import.
 
-History, users and the keys of the v2 API are not brought over. A node has the steps of a move at /docs/migration/import-from-etcd.";
+History, users and v2 API keys are not imported. For the full migration procedure, see \
+/docs/migration/import-from-etcd on any node.";
 
-/// Of the keys that something is wrong with, so many are named.
+/// The maximum number of keys that are listed for each kind of problem.
 const NAMED: usize = 20;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Import {
-    /// URLs of etcd, with commas; a file of `etcdctl snapshot save`; the data directory of a stopped member, or its
-    /// member/snap/db
+    /// Source to import: etcd URLs separated by commas, a file from `etcdctl snapshot save`, or a stopped member's
+    /// data directory or its member/snap/db file
     #[arg(value_name = "ENDPOINT|SNAPSHOT")]
     source: PathBuf,
-    /// Only keys that begin with this, and their leases
+    /// Prefix of the keys to import; only their leases are imported with them
     #[arg(long, default_value = "", hide_default_value = true, value_name = "PREFIX")]
     prefix: OsString,
-    /// Replace keys that are here with another value or lease, in place of refusing all
+    /// Overwrite existing keys that have a different value or lease, instead of aborting the import
     #[arg(long)]
     overwrite: bool,
-    /// Leave out keys that with their value are too large for a request of 1.5 MiB, in place of refusing all
+    /// Skip keys that, with their value, do not fit into a 1.5 MiB request, instead of aborting the import
     #[arg(long)]
     skip_too_large: bool,
     /// Read and compare, but change nothing
@@ -60,16 +62,16 @@ pub struct Import {
 
 #[derive(Debug, Default, Serialize)]
 struct Summary {
-    /// Of the source: the sum of the next four.
+    /// The number of keys in the source, which is the sum of the next four fields.
     keys: usize,
     written: usize,
     unchanged: usize,
     too_large: usize,
     lease_ended: usize,
-    /// Under the prefix here, and not in the source.
+    /// Keys under the prefix that exist only in the destination.
     only_here: usize,
     leases: usize,
-    /// Of the keys and values that were written.
+    /// The total size of the keys and values that were written.
     bytes: u64,
     source_revision: i64,
     revision: i64,
@@ -78,7 +80,7 @@ struct Summary {
 pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
     if connection.curl {
         return Err(Failure::Usage(
-            "what is written depends on what is read; there is no curl command for it".into(),
+            "there is no curl command for this: its writes depend on what it reads".into(),
         ));
     }
     let (source, prefix) = (Source::named(&args.source, &args.access, connection)?, bytes(&args.prefix));
@@ -86,27 +88,33 @@ pub async fn run(connection: &Connection, args: Import) -> Result<(), Failure> {
     let before = here.revision(prefix).await?;
     let contents = source.read(prefix).await?;
     if contents.has_users {
-        say!("coracle: warning: the users and roles of the source are not imported: make them again here");
+        say!("coracle: warning: the source's users and roles are not imported: recreate them in Coracle");
     }
     let (keys, source_revision) = (contents.keys.len(), contents.revision);
     let plan = Plan::make(contents, &here, prefix).await?;
 
-    name("left out, its lease has ended at the source", &plan.lease_ended);
+    name("skipped, because its lease has expired in the source", &plan.lease_ended);
     name("too large for a request of 1.5 MiB", &plan.too_large);
     if !plan.too_large.is_empty() && !args.skip_too_large {
-        say!("coracle: nothing was imported; --skip-too-large leaves these {} out", plan.too_large.len());
+        say!(
+            "coracle: nothing was imported; use --skip-too-large to skip the {} oversized key(s)",
+            plan.too_large.len()
+        );
         return Err(Failure::Exit(ERROR));
     }
     if !plan.different.is_empty() && !args.overwrite {
-        name("here with another value or lease", &plan.different);
-        say!("coracle: nothing was imported; --overwrite replaces these {}", plan.different.len());
+        name("already exists with a different value or lease", &plan.different);
+        say!(
+            "coracle: nothing was imported; use --overwrite to replace the {} conflicting key(s)",
+            plan.different.len()
+        );
         return Err(Failure::Exit(REFUSED));
     }
     if before <= source_revision {
         here.leap(source_revision.saturating_add(1), args.dry_run).await?;
     }
     let written = if args.dry_run {
-        say!("coracle: nothing was changed; without --dry-run it would be this");
+        say!("coracle: dry run, nothing was changed; the summary shows what the import would do");
         write::foreseen(&plan)
     } else {
         write::all(&here, &plan).await?

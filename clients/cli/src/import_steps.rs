@@ -1,4 +1,4 @@
-//! The writes of an import: one transaction if they fit into one, else a put for each.
+//! Writes the changes of `kv import`: in one transaction if they fit, and otherwise with one put each.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::{curl, output};
 
-/// What every server takes in one transaction. They are not asked for, because `--curl` asks nothing.
+/// Transaction limits that every server accepts. They are not queried, because `--curl` must not contact a server.
 const OPERATIONS: usize = 128;
 const BYTES: usize = 4 * 1024 * 1024 - 1024;
 
@@ -24,11 +24,11 @@ pub struct Change {
 pub struct Written {
     pub keys: u64,
     pub steps: u64,
-    /// That of the last step.
+    /// The highest revision of any write.
     pub revision: u64,
 }
 
-/// No more of the changes are in memory than one transaction and `parallel` puts take.
+/// Writes `changes`. At most one transaction's worth of them, plus `parallel` puts, is in memory at a time.
 pub async fn write(
     connection: &Connection,
     client: &Coracle,
@@ -50,12 +50,14 @@ pub async fn write(
     }
     if fits {
         match txn.await {
-            // A proxy may take less.
+            // A proxy may have a lower size limit. Fall back to separate puts.
             Err(error) if error.code() == Some(Code::TooLarge) => {}
             done => return Ok(Written { keys: first.len() as u64, steps: 1, revision: done?.revision }),
         }
     }
-    say!("coracle: too much for one step; readers see the files come one by one");
+    say!(
+        "coracle: the import is too large for one transaction, so readers will see the keys appear one by one"
+    );
     let puts = stream::iter(first).map(Ok).chain(changes).map_ok(|change| put(connection, client, change));
     let count = async |before: Written, revision: u64| {
         Ok(Written {

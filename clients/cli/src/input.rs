@@ -1,4 +1,4 @@
-//! What a command reads: a file, or standard input for `-`.
+//! Reads a command's input from a file, or from standard input if the name is `-`.
 
 use std::io::{IsTerminal, Read};
 use std::path::Path;
@@ -18,18 +18,18 @@ pub fn read(file: impl AsRef<Path>) -> Result<Vec<u8>, Failure> {
     }
     let (mut input, mut bytes) = (std::io::stdin().lock(), Vec::new());
     if input.is_terminal() {
-        say!("coracle: reading standard input; Ctrl-D ends it");
+        say!("coracle: reading standard input; press Ctrl-D to finish");
     }
     input.read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-/// An argument as it stands, or standard input for `-`.
+/// Returns the argument itself as a value, or reads standard input if it is `-`.
 pub fn value(argument: &str) -> Result<Value, Failure> {
     Ok(if argument == STANDARD { read(STANDARD)?.into() } else { argument.into() })
 }
 
-/// A JSON object, whatever program saved it. `what` it should be: "a transaction".
+/// Parses a JSON object, regardless of which program saved it. `what` names it in the error, as in "a transaction".
 pub fn json<T: JsonBody>(bytes: &[u8], what: &str) -> Result<T, Failure> {
     T::read(bytes).map_err(|why| Failure::Usage(format!("not {what}: {why}")))
 }

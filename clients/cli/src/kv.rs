@@ -1,4 +1,4 @@
-//! `kv`: keys and values.
+//! The `kv` command, which reads and writes keys. `get`, `put` and `del` are here; the others are in submodules.
 
 use std::ffi::OsString;
 
@@ -36,46 +36,48 @@ pub enum Kv {
     /// Show keys as a tree
     #[command(after_help = "Example:\n  coracle kv tree app/")]
     Tree(kv_list::Tree),
-    /// Follow a key, or all keys with a prefix; run a command at each change
+    /// Watch a key or a prefix, and optionally run a command on each change
     #[command(after_help = kv_watch::EXAMPLES)]
     Watch(kv_watch::Watch),
-    /// Show the kept versions of a key
+    /// Show the retained versions of a key
     #[command(after_help = "Example:\n  coracle kv history app/color")]
     History(kv_list::History),
-    /// Change a value in an editor; refused if somebody else changed it meanwhile
+    /// Edit a value in your editor; fails if another client changes the key in the meantime
     #[command(after_help = "Example:\n  EDITOR=vim coracle kv edit app/config")]
     Edit(kv_edit::Edit),
-    /// Put a directory tree into the store
+    /// Import a directory tree as keys
     #[command(after_help = import::EXAMPLES)]
     Import(import::Import),
-    /// Write keys as a directory tree
+    /// Export keys as a directory tree
     #[command(after_help = export::EXAMPLES)]
     Export(export::Export),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Get {
+    /// Key to read
     key: OsString,
-    /// As it was at this revision
+    /// Revision at which to read the key [default: the latest]
     #[arg(long, value_name = "REVISION")]
     revision: Option<u64>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Put {
+    /// Key to write
     key: OsString,
     #[command(flatten)]
     pub value: ValueArg,
-    /// Only if the key was last changed by this revision
+    /// Expected revision: write only if the key was last changed at this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "if_absent")]
     if_match: Option<u64>,
-    /// Only if the key does not exist
+    /// Write only if the key does not exist
     #[arg(long)]
     if_absent: bool,
-    /// The key goes away after this, unless its session is renewed
+    /// Time after which the key is deleted, unless its session is renewed
     #[arg(long, value_name = "DURATION", conflicts_with = "session")]
     ttl: Option<Span>,
-    /// The key lives with this session
+    /// Existing session to attach the key to
     #[arg(long, value_name = "ID")]
     session: Option<SessionId>,
 }
@@ -83,11 +85,12 @@ pub struct Put {
 #[derive(Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("what").required(true).args(["key", "prefix"])))]
 pub struct Del {
+    /// Key to delete
     key: Option<OsString>,
-    /// All keys that start with this
+    /// Prefix of the keys to delete
     #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     prefix: Option<String>,
-    /// Only if the key was last changed by this revision
+    /// Expected revision: delete only if the key was last changed at this revision
     #[arg(long, value_name = "REVISION", requires = "key")]
     if_match: Option<u64>,
 }
@@ -114,14 +117,14 @@ async fn get(connection: &Connection, args: Get) -> Result<(), Failure> {
     }
     let entry = get.await?.ok_or_else(|| not_found(bytes(&args.key)))?;
     let value = entry.value.clone().map(|value| value.bytes).unwrap_or_default();
-    // A value is its bytes, also on a terminal, unless another form is asked for.
+    // The default output is the value's bytes, even on a terminal.
     match connection.output().format_or(Format::Raw) {
         Format::Raw => output::value(&value),
         _ => connection.output().item(&entry, &fields(&entry)),
     }
 }
 
-/// Say that a key does not exist.
+/// Reports that a key does not exist, and returns the matching exit code.
 pub fn not_found(key: &[u8]) -> Failure {
     say!("coracle: key not found key={}", readable(key));
     Failure::Exit(NOT_FOUND)

@@ -1,4 +1,4 @@
-//! `kv edit`: a value through an editor and back.
+//! The `kv edit` command, which opens a value in an editor and writes it back unless the key has changed meanwhile.
 
 use std::ffi::OsString;
 
@@ -12,7 +12,7 @@ use crate::supervisor::Command;
 
 #[derive(Debug, clap::Args)]
 pub struct Edit {
-    /// Created if it does not exist
+    /// Key to edit; created if it does not exist
     key: OsString,
 }
 
@@ -34,12 +34,12 @@ pub async fn run(connection: &Connection, args: Edit) -> Result<(), Failure> {
         .filter_map(std::env::var_os)
         .find(|name| !name.is_empty())
         .unwrap_or_else(|| "vi".into());
-    // Through a shell: people put arguments into EDITOR.
+    // Use a shell, because EDITOR may include arguments.
     let mut words = Vec::from(["sh", "-c", "exec $CORACLE_EDITOR \"$1\"", "sh"].map(OsString::from));
     words.push(file.path().into());
     let status = Command::new(&words).env("CORACLE_EDITOR", editor).run().await?.status;
     if !status.success() {
-        return Err(Failure::Other(format!("the editor failed, nothing is changed status={status}")));
+        return Err(Failure::Other(format!("the editor failed, so the key was not changed status={status}")));
     }
     let new = std::fs::read(file.path())?;
     if before.is_some() && new == old_bytes {
@@ -61,7 +61,7 @@ pub async fn run(connection: &Connection, args: Edit) -> Result<(), Failure> {
         }
         Err(error) => {
             let kept = file.into_temp_path().keep().map_err(|error| Failure::Other(error.to_string()))?;
-            say!("coracle: your text is kept in {}", kept.display());
+            say!("coracle: your edits are saved in {}", kept.display());
             Err(error.into())
         }
     }

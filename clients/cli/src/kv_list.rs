@@ -1,4 +1,4 @@
-//! `kv ls`, `kv tree`, `kv history`.
+//! The `kv ls`, `kv tree` and `kv history` commands, which list keys and their past versions.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -19,22 +19,22 @@ use crate::which::Beginning;
 pub struct Ls {
     #[command(flatten)]
     prefix: Beginning,
-    /// Group what goes on after the next `/`, as in a folder
+    /// Group keys by the next `/` after the prefix, like a directory listing
     #[arg(long)]
     folder: bool,
-    /// Values too
+    /// Include the values
     #[arg(long)]
     values: bool,
-    /// Only the number of keys
+    /// Print only the number of keys
     #[arg(long, conflicts_with_all = ["folder", "values", "limit", "desc"])]
     count: bool,
-    /// At most so many
+    /// Maximum number of entries to list
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
-    /// From the last key to the first
+    /// List keys in descending order
     #[arg(long)]
     desc: bool,
-    /// As it was at this revision
+    /// Revision at which to list the keys [default: the latest]
     #[arg(long, value_name = "REVISION")]
     revision: Option<u64>,
 }
@@ -47,8 +47,9 @@ pub struct Tree {
 
 #[derive(Debug, clap::Args)]
 pub struct History {
+    /// Key whose versions to show
     key: OsString,
-    /// At most so many versions
+    /// Maximum number of versions to show
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
 }
@@ -145,7 +146,7 @@ fn row(entry: &Entry, values: bool) -> Vec<String> {
     row
 }
 
-/// The start of a value, for a cell of a table.
+/// Escapes a value and truncates it to 60 characters, for a table cell.
 pub fn short(value: &[u8]) -> String {
     let text = readable(&value[..value.len().min(240)]);
     match text.char_indices().nth(60) {
@@ -190,7 +191,7 @@ pub async fn tree(connection: &Connection, args: Tree) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A folder of the drawing.
+/// A node of the tree that `kv tree` prints. Its children are indexed by path segment.
 #[derive(Debug, Default)]
 struct Node {
     children: BTreeMap<Vec<u8>, Node>,

@@ -1,4 +1,4 @@
-//! The command of `kv watch`. The watch only tells when to look: the command gets what is read then.
+//! Runs the command of `kv watch -- CMD`. The watch only triggers a read, and the command gets the result of that read.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -37,7 +37,7 @@ pub async fn at_each_change(
     Ok(())
 }
 
-/// What there is, and a revision up to which it shows all changes.
+/// Reads the current entries. Also returns a revision up to which they reflect all changes.
 async fn read(kv: &Kv, key: &[u8], is_prefix: bool) -> Result<(Vec<Entry>, u64), Error> {
     if is_prefix {
         let list = kv.list(key).limit(1000).all().await?;
@@ -48,7 +48,7 @@ async fn read(kv: &Kv, key: &[u8], is_prefix: bool) -> Result<(Vec<Entry>, u64),
     Ok((entry.into_iter().collect(), revision))
 }
 
-/// Run the command to its end. If it fails, the next change is the next attempt.
+/// Runs the command until it exits. A failed command is not retried before the next change.
 async fn execute(key: &OsStr, is_prefix: bool, entries: &[Entry], argv: &[OsString]) -> Result<(), Failure> {
     let mut input = Vec::new();
     if is_prefix {

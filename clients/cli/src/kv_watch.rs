@@ -1,4 +1,4 @@
-//! `kv watch`: changes as they happen.
+//! The `kv watch` command, and the printing of watch streams that `events` and `election observe` share.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -18,42 +18,43 @@ use crate::output::{self, Format};
 use crate::which::Beginning;
 
 pub const EXAMPLES: &str = "Examples:
-  coracle kv watch app/color                       the value, then each change
+  coracle kv watch app/color                       print the value, then each change
   coracle kv watch --prefix app/ --after 41 -o ndjson
-  coracle kv watch app/config -- ./reload.sh       run it at the beginning and at each change
+  coracle kv watch app/config -- ./reload.sh       run the script at startup and on each change
 
-The command gets the value on its standard input, CORACLE_KV_KEY, and CORACLE_KV_EXISTS (true or false). With --prefix
-it gets all entries as JSON, and CORACLE_KV_PREFIX. Only one runs at a time, always with the latest; changes that come
-faster are passed over. The watch goes on if the command fails, unless it cannot be started (exit code 126 or 127).";
+The command gets the value on standard input, and the variables CORACLE_KV_KEY and CORACLE_KV_EXISTS (true or \
+false). With --prefix, it gets all entries as JSON, and CORACLE_KV_PREFIX. Only one command runs at a time, \
+always with the latest state, so intermediate changes may be skipped. The watch continues if the command fails, \
+unless the command cannot be started (exit code 126 or 127).";
 
 #[derive(Debug, clap::Args)]
 #[command(
-    mut_arg("word", |arg| arg.index(1).value_name("KEY").help("The key")),
-    mut_arg("prefix", |arg| arg.help("All keys that start with this, or with KEY"))
+    mut_arg("word", |arg| arg.index(1).value_name("KEY").help("Key to watch")),
+    mut_arg("prefix", |arg| arg.help("Prefix of the keys to watch; without a value, KEY is the prefix"))
 )]
 pub struct Watch {
     #[command(flatten)]
     keys: Beginning,
-    /// Only changes after this revision
+    /// Revision after which to start; the current state is not shown first
     #[arg(long, value_name = "REVISION", group = "begin")]
     after: Option<u64>,
-    /// Only changes from now on
+    /// Show only new changes, without the current state
     #[arg(long, group = "begin")]
     from_now: bool,
-    /// First the current state, as by default
+    /// Show the current state first (the default)
     #[arg(long, group = "begin")]
     snapshot: bool,
-    /// The command to run at each change
+    /// Command to run on each change
     #[arg(index = 2, last = true, value_name = "CMD")]
     pub command: Vec<OsString>,
 }
 
 pub async fn run(connection: &Connection, mut args: Watch) -> Result<(), Failure> {
-    // `kv watch -- -x` names a key.
+    // In `kv watch -- -x`, the word after the dashes is the key.
     if args.keys.word.is_none() && args.keys.bytes()?.is_empty() && args.command.len() == 1 {
         args.keys.word = args.command.pop();
         say!(
-            "coracle: what follows -- is taken as the key; a command for all keys: kv watch '' --prefix -- CMD"
+            "coracle: treating the word after -- as the key; to run a command for all keys, use: kv watch '' --prefix -- CMD"
         );
     }
     let kv = connection.client()?.kv();
@@ -61,7 +62,9 @@ pub async fn run(connection: &Connection, mut args: Watch) -> Result<(), Failure
     let watch = match (is_prefix, key.is_empty()) {
         (true, _) => kv.watch_prefix(key),
         (false, false) => kv.watch(key),
-        (false, true) => return Err(Failure::Usage("give a key, or --prefix for all keys".into())),
+        (false, true) => {
+            return Err(Failure::Usage("no key given: specify a key, or --prefix to watch all keys".into()));
+        }
     };
     let watch = match (args.after, args.from_now) {
         (Some(revision), _) => watch.after(revision),
@@ -75,7 +78,7 @@ pub async fn run(connection: &Connection, mut args: Watch) -> Result<(), Failure
     }
 }
 
-/// Print updates until the stream ends or we are interrupted.
+/// Prints updates until the stream ends or the process is interrupted.
 pub async fn follow<I: Serialize + Clone>(
     connection: &Connection,
     mut updates: impl Stream<Item = Result<Update<I>, coracle_client::Error>> + Unpin,
@@ -110,20 +113,22 @@ pub async fn follow<I: Serialize + Clone>(
     Ok(())
 }
 
-/// What a reader of the data alone would miss, on stderr.
+/// Reports gaps, lag and reconnections on standard error, since the data on standard output does not show them.
 pub fn remark<I>(update: &Update<I>) {
     match update {
         Update::Gap { from, to } => {
-            say!("coracle: changes after {from} up to {to} are no longer kept; the current state follows");
+            say!(
+                "coracle: changes after revision {from} up to {to} were compacted; continuing with the current state"
+            );
         }
-        Update::Lagged { .. } => say!("coracle: too slow, continuing"),
-        Update::Bye { .. } => say!("coracle: the node said goodbye, continuing elsewhere"),
+        Update::Lagged { .. } => say!("coracle: this client is reading the stream too slowly; resuming"),
+        Update::Bye { .. } => say!("coracle: the node closed the stream; resuming on another node"),
         Update::Reconnecting { detail } => say!("coracle: reconnecting: {detail}"),
         _ => {}
     }
 }
 
-/// The frame an update came from; our own remarks have none.
+/// Converts an update back to its stream frame. Returns `None` for updates about the connection.
 fn as_frame<I>(update: Update<I>) -> Option<Frame<I>> {
     Some(match update {
         Update::Snapshot { revision, items, more, .. } => Frame::Snapshot { revision, items, more },

@@ -1,4 +1,4 @@
-//! `latch`: make, count down, wait.
+//! The `latch` command, which creates, counts down and waits for latches.
 
 use std::time::Duration;
 
@@ -13,38 +13,49 @@ use crate::which::{Beginning, Which};
 
 #[derive(Debug, Subcommand)]
 pub enum Latch {
-    /// Make a latch that opens when so many, or all of these, have counted down
+    /// Create a latch that opens after COUNT participants, or all of --members, have counted down
     #[command(after_help = "Examples:\n  coracle latch create nightly 3\n  \
                             coracle latch create deploy --members api,db,web")]
     Create {
+        /// Name of the latch
         name: String,
+        /// Number of participants that must count down
         #[arg(required_unless_present = "members")]
         count: Option<u64>,
-        /// Only these count down
+        /// IDs of the participants that must count down, separated by commas; no others may
         #[arg(long, value_delimiter = ',', value_name = "IDS", conflicts_with = "count")]
         members: Vec<String>,
-        /// It goes so long after it was last counted down [default: it stays]
+        /// Time after the last count-down at which the latch is deleted [default: never]
         #[arg(long, value_name = "DURATION")]
         ttl: Option<Span>,
     },
-    /// Count down; the same id counts once
+    /// Count a latch down; each ID counts only once
     #[command(after_help = "Example:\n  coracle latch down nightly backup")]
-    Down { name: String, id: String },
-    /// Wait until a latch is open, also one that is not made yet
+    Down {
+        /// Name of the latch
+        name: String,
+        /// ID of the participant that counts down
+        id: String,
+    },
+    /// Wait until a latch is open; the latch need not exist yet
     #[command(after_help = "Example:\n  coracle latch await nightly --wait 2h")]
     Await {
+        /// Name of the latch
         name: String,
-        /// How long to wait, 0 to look once [default: without end]
+        /// How long to wait; 0 checks once [default: no limit]
         #[arg(long, value_name = "DURATION")]
         wait: Option<Span>,
     },
     /// List latches
     #[command(after_help = "Example:\n  coracle latch ls -o ndjson")]
     Ls(Beginning),
-    /// How many are still to count down, and who
+    /// Show a latch's remaining count, and the participants that are missing
     #[command(after_help = "Example:\n  coracle latch show nightly")]
-    Show { name: String },
-    /// Forget a latch
+    Show {
+        /// Name of the latch
+        name: String,
+    },
+    /// Delete a latch
     #[command(after_help = "Examples:\n  coracle latch rm nightly\n  coracle latch rm --prefix build-")]
     Rm(Which),
 }

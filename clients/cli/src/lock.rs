@@ -1,4 +1,4 @@
-//! `lock`: hold one, with or without a command under it; look, break, transfer.
+//! The `lock` command, which holds a lock, optionally while a command runs, and inspects, breaks and transfers locks.
 
 use clap::Subcommand;
 use coracle_client::api::SessionId;
@@ -11,15 +11,16 @@ use crate::which::Beginning;
 use crate::{claim, output};
 
 const EXAMPLES: &str = "Examples:
-  coracle lock deploy -- ./deploy.sh              run it under the lock
-  coracle lock deploy --wait 0 -- ./deploy.sh     only if the lock is free (else exit code 4)
-  coracle lock deploy                             hold it until Ctrl-C
+  coracle lock deploy -- ./deploy.sh              run the script while holding the lock
+  coracle lock deploy --wait 0 -- ./deploy.sh     run it only if the lock is free; otherwise exit with code 4
+  coracle lock deploy                             hold the lock until Ctrl-C
   coracle lock show deploy
-  coracle lock hold show -- true                  a lock whose name is one of the subcommands
+  coracle lock hold show -- true                  hold a lock that has the same name as a subcommand
 
-The command runs in its own process group and gets CORACLE_LOCK_NAME, CORACLE_LOCK_TOKEN and CORACLE_LOCK_SESSION.
-If the lock cannot be renewed, it gets SIGTERM when only --grace is left of what is surely ours, and SIGKILL before
-anybody else could get the lock; then the exit code is 125. If the lock is already gone, it gets SIGKILL at once.";
+The command runs in its own process group, and gets the variables CORACLE_LOCK_NAME, CORACLE_LOCK_TOKEN and \
+CORACLE_LOCK_SESSION. If the lock cannot be renewed, the command gets SIGTERM when only --grace remains of the \
+lock's guaranteed validity, and SIGKILL before another client can acquire the lock. The exit code is then 125. \
+If the lock is already lost, the command gets SIGKILL immediately.";
 
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, after_help = EXAMPLES)]
@@ -32,33 +33,38 @@ pub struct Lock {
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Hold a lock; the same as without this word
+    /// Hold a lock; the same as `coracle lock NAME`
     #[command(after_help = "Example:\n  coracle lock hold ls -- true")]
     Hold(Hold),
-    /// List locks that somebody holds or waits for
+    /// List locks that have a holder or a waiter
     #[command(after_help = "Example:\n  coracle lock ls -o ndjson")]
     Ls(Beginning),
-    /// Who holds a lock, and who waits
+    /// Show a lock's holders and waiters
     #[command(after_help = "Example:\n  coracle lock show deploy")]
-    Show { name: String },
-    /// End every hold of a lock, or open one that `min_hold` or `lock_delay` has closed: the next in line gets it
+    Show {
+        /// Name of the lock
+        name: String,
+    },
+    /// Force-release a lock, or end its `min_hold` or `lock_delay` period, so that the next waiter acquires it
     #[command(after_help = "Example:\n  coracle lock break deploy --reason 'ci-7 is stuck'")]
     Break {
+        /// Name of the lock
         name: String,
-        /// Why, for the record
+        /// Reason for breaking the lock, which is recorded
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         reason: String,
     },
-    /// Hand a hold to another session, ahead of the line
+    /// Transfer a held lock to another session, ahead of the wait queue
     #[command(
         after_help = "Example:\n  coracle lock transfer deploy --from 7587d8aa00000001 --to 7587d8aa00000002"
     )]
     Transfer {
+        /// Name of the lock
         name: String,
-        /// The session that holds it
+        /// Session that holds the lock
         #[arg(long, value_name = "SESSION")]
         from: SessionId,
-        /// The session that gets it
+        /// Session that receives the lock
         #[arg(long, value_name = "SESSION")]
         to: SessionId,
     },
@@ -69,10 +75,10 @@ pub struct Hold {
     /// Name of the lock: any text up to 512 bytes
     #[arg(required = true)]
     pub name: Option<String>,
-    /// Together with other shared holders
+    /// Acquire the lock in shared mode, which allows other shared holders
     #[arg(long)]
     pub shared: bool,
-    /// What it is for, for those who look
+    /// Free-form description of this claim, visible to clients that inspect the lock
     #[arg(long, value_name = "TEXT")]
     pub note: Option<String>,
     #[command(flatten)]
@@ -88,7 +94,7 @@ pub async fn run(connection: &Connection, lock: Lock) -> Result<(), Failure> {
         Some(Action::Break { name, reason }) => {
             let broken = connection.client()?.locks().break_holds(&name, &reason).await?;
             if broken.broken.is_empty() {
-                say!("coracle: the lock was closed, and is open now");
+                say!("coracle: the lock had no holder; its min_hold or lock_delay period was ended");
             }
             connection.output().item(&broken, &[("broken", broken.broken.len().to_string())])
         }
@@ -121,7 +127,7 @@ async fn hold(connection: &Connection, args: Hold) -> Result<(), Failure> {
 fn tell_if_closed(lock: &coracle_client::api::Lock) {
     if let Some(until) = lock.closed_until {
         let name = readable(lock.name.as_bytes());
-        say!("coracle: {name} is closed until {until}; `coracle lock break` opens it");
+        say!("coracle: {name} cannot be acquired until {until}; `coracle lock break` makes it available now");
     }
 }
 

@@ -1,6 +1,8 @@
-//! The one binary of Coracle: the server and the command line.
+//! The `coracle` binary, which is both the server (`coracle serve`) and the command-line client.
 //!
-//! Data goes to stdout, everything else to stderr. Exit codes: `exit.rs`.
+//! `args` defines the command line, `commands` implements each command, `support` has the code that commands share,
+//! and `supervisor` runs child processes. Data goes to standard output, and all messages go to standard error. The
+//! exit codes are in `support/exit.rs`.
 
 #[macro_use]
 mod say;
@@ -93,7 +95,7 @@ fn run(args: Args) -> Result<(), Failure> {
     let is_client = !matches!(command, Command::Serve(_) | Command::Dev(_) | Command::Completion { .. });
     let connection = if is_client { connection.settled(command.is_service())? } else { connection };
     if connection.stale && command.holds_or_writes() {
-        return Err(Failure::Usage("this would change something, and --stale is only for looking".into()));
+        return Err(Failure::Usage("--stale applies only to reads, and this command writes".into()));
     }
     if connection.curl { curl::show(&connection, command, execute) } else { execute(&connection, command) }
 }
@@ -156,7 +158,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                 }
             });
             let usable = runtime.block_on(access::advice::usable_prefixes(connection, &result));
-            // The client gives back what was dropped. A look-up of a name that hangs must not keep the process.
+            // Give the client time to release what was dropped, but do not let a hanging DNS lookup block the exit.
             runtime.shutdown_timeout(std::time::Duration::from_secs(1));
             if let Err(Failure::Client(error @ Error::Unreachable { .. })) = &result {
                 say!("coracle: {error}");
@@ -172,7 +174,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                     say!("coracle: {}", cluster_replace::WITHOUT_LEADER);
                 } else {
                     say!(
-                        "coracle: to look without a leader add --stale: it shows what the answering node has"
+                        "coracle: to read without a leader, add --stale, which shows the responding node's local state"
                     );
                 }
                 return Err(Failure::Exit(exit::UNAVAILABLE));

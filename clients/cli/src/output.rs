@@ -1,4 +1,4 @@
-//! Output in the form asked for: `json`, `ndjson`, `table`, `raw`.
+//! Prints results in the format that `--output` selects: `json`, `ndjson`, `table` or `raw`.
 
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
@@ -11,14 +11,15 @@ use crate::exit::Failure;
 pub enum Format {
     /// One JSON document
     Json,
-    /// Columns for people
+    /// Human-readable columns
     Table,
-    /// Only what matters most, one a line
+    /// Only the main value of each item, one per line
     Raw,
-    /// One JSON document a line
+    /// One JSON document per line
     Ndjson,
 }
 
+/// Prints to standard output in the requested format.
 #[derive(Debug, Clone, Copy)]
 pub struct Output {
     asked: Option<Format>,
@@ -29,17 +30,18 @@ impl Output {
         Self { asked }
     }
 
-    /// What was asked for; otherwise a table on a terminal, JSON elsewhere.
+    /// The requested format. The default is a table on a terminal, and JSON otherwise.
     pub fn format(self) -> Format {
         self.asked.unwrap_or(if io::stdout().is_terminal() { Format::Table } else { Format::Json })
     }
 
-    /// What was asked for, or `default`.
+    /// The requested format, or `default` if none was requested.
     pub fn format_or(self, default: Format) -> Format {
         self.asked.unwrap_or(default)
     }
 
-    /// One thing, as JSON or as named fields. `fields` come in order of importance: raw is the first value.
+    /// Prints one item, as JSON or as named fields. The raw format prints only the first field's value, so put the most
+    /// important field first.
     pub fn item(self, item: &impl Serialize, fields: &[(&str, String)]) -> Result<(), Failure> {
         self.write_item(&mut io::stdout().lock(), item, fields)
     }
@@ -67,7 +69,7 @@ impl Output {
         Ok(())
     }
 
-    /// Many things, as JSON or as rows. Raw is the first column.
+    /// Prints a list, as JSON or as rows. The raw format prints only the first column.
     pub fn list<T: Serialize>(
         self,
         items: &[T],
@@ -110,12 +112,12 @@ impl Output {
     }
 }
 
-/// The bytes of a value. On a terminal its line is ended, so that the prompt does not stick to it.
+/// Prints a value's bytes unchanged. On a terminal, it adds a missing final newline so that the prompt starts a line.
 pub fn value(bytes: &[u8]) -> Result<(), Failure> {
     write_value(bytes, io::stdout().is_terminal())
 }
 
-/// The bytes of received messages: one a line if more than one was asked for, however many came.
+/// Prints the bodies of received messages. If `max` is above 1, each ends with a newline, even if only one arrived.
 pub fn messages<'a>(bodies: impl Iterator<Item = &'a [u8]>, max: u32) -> Result<(), Failure> {
     let mut has_lines = false;
     for body in bodies {
@@ -123,7 +125,7 @@ pub fn messages<'a>(bodies: impl Iterator<Item = &'a [u8]>, max: u32) -> Result<
         has_lines |= body.strip_suffix(b"\n").unwrap_or(body).contains(&b'\n');
     }
     if max > 1 && has_lines {
-        say!("coracle: a message has several lines; -o ndjson or --max 1 tell where it ends");
+        say!("coracle: a message contains newlines; use -o ndjson or --max 1 to tell messages apart");
     }
     Ok(())
 }
@@ -137,7 +139,7 @@ fn write_value(bytes: &[u8], as_line: bool) -> Result<(), Failure> {
     Ok(out.flush()?)
 }
 
-/// One JSON document on one line, at once.
+/// Writes one JSON document on one line, and flushes.
 pub fn line(out: &mut impl Write, item: &impl Serialize) -> Result<(), Failure> {
     serde_json::to_writer(&mut *out, item)?;
     writeln!(out)?;

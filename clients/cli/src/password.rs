@@ -1,4 +1,4 @@
-//! Passwords: from the terminal, where they are not shown, from a file, or from a line of standard input.
+//! Reads passwords from the terminal (without echo), from a file, or from a line of standard input.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
@@ -12,10 +12,10 @@ use crate::exit::{Failure, INTERRUPTED};
 use crate::input::STANDARD;
 use crate::proof;
 
-/// More than [`Secret::read`] takes.
+/// The maximum length of a line. It is more than [`Secret::read`] accepts.
 const LINE_BYTES: usize = 32 * 1024;
 
-/// The password in a file, or in the next line of standard input.
+/// Reads a password from a file or, for `-`, from the next line of standard input.
 pub fn read(file: &Path) -> Result<Secret, Failure> {
     proof::check_is_no_token(file)?;
     let password = match file == Path::new(STANDARD) {
@@ -23,20 +23,22 @@ pub fn read(file: &Path) -> Result<Secret, Failure> {
         true => line().and_then(|line| Secret::read(&line[..])),
         false => File::open(file).and_then(Secret::read),
     };
-    password.map_err(|why| Failure::Usage(format!("no password in the file: {why} path={}", file.display())))
+    password.map_err(|why| {
+        Failure::Usage(format!("cannot read a password from the file: {why} path={}", file.display()))
+    })
 }
 
-/// A password that is to be set. One that is typed is typed twice.
+/// Reads a new password from `file`, or prompts for it twice.
 pub fn new(user: &str, file: Option<&Path>) -> Result<Secret, Failure> {
     const INSTEAD: &str = "--new-password-file";
     if let Some(file) = file {
         return read(file);
     }
-    let password = ask(&format!("New password of {user}"), INSTEAD)?;
-    if ask("Once more", INSTEAD)? == password {
+    let password = ask(&format!("New password for {user}"), INSTEAD)?;
+    if ask("Repeat the password", INSTEAD)? == password {
         Ok(password)
     } else {
-        Err(Failure::Usage("the two passwords differ".into()))
+        Err(Failure::Usage("the passwords do not match".into()))
     }
 }
 
@@ -44,7 +46,7 @@ pub fn line() -> io::Result<Vec<u8>> {
     until(io::stdin(), b"\n")
 }
 
-/// Up to one of these bytes and with it. What follows is left for others.
+/// Reads up to and including one of the bytes in `ends`. It is unbuffered, so later input remains for other readers.
 fn until(input: impl AsFd, ends: &[u8]) -> io::Result<Vec<u8>> {
     let (mut line, mut byte) = (Vec::new(), [0]);
     while line.len() < LINE_BYTES
@@ -56,12 +58,13 @@ fn until(input: impl AsFd, ends: &[u8]) -> io::Result<Vec<u8>> {
     Ok(line)
 }
 
-/// Ask at the terminal. Where there is none, `instead` is the way.
+/// Prompts for a password on the terminal. Without a terminal, the error suggests the option `instead`.
 pub fn ask(question: &str, instead: &str) -> Result<Secret, Failure> {
-    let absent = |_| Failure::Usage(format!("there is no terminal to ask for a password: give {instead}"));
+    let absent =
+        |_| Failure::Usage(format!("cannot prompt for a password without a terminal: use {instead}"));
     let mut terminal = OpenOptions::new().read(true).write(true).open("/dev/tty").map_err(absent)?;
     let before = tcgetattr(&terminal).map_err(io::Error::from)?;
-    // Ctrl-C ends the line and not the process, which would leave the terminal without its echo.
+    // Make Ctrl-C end the line instead of the process, which would leave the terminal with echo disabled.
     let (mut quiet, interrupt) = (before.clone(), before.special_codes[SpecialCodeIndex::VINTR]);
     quiet.local_modes = (quiet.local_modes | LocalModes::ICANON) - LocalModes::ECHO - LocalModes::ISIG;
     quiet.special_codes[SpecialCodeIndex::VEOL] = interrupt;
@@ -71,6 +74,6 @@ pub fn ask(question: &str, instead: &str) -> Result<Secret, Failure> {
     writeln!(terminal)?;
     match typed? {
         typed if typed.last() == Some(&interrupt) => Err(Failure::Exit(INTERRUPTED)),
-        typed => Secret::read(&typed[..]).map_err(|why| Failure::Usage(format!("no password: {why}"))),
+        typed => Secret::read(&typed[..]).map_err(|why| Failure::Usage(format!("invalid password: {why}"))),
     }
 }

@@ -1,4 +1,4 @@
-//! Progress of long work on stderr: a bar on a terminal, plain lines elsewhere.
+//! Reports the progress of long operations on standard error: as a bar on a terminal, and as plain lines otherwise.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -7,6 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 const PLAIN_EVERY: Duration = Duration::from_secs(2);
 
+/// The progress of an operation on a known number of items.
 pub struct Progress {
     verb: &'static str,
     bar: Option<ProgressBar>,
@@ -27,7 +28,7 @@ impl Progress {
         Self { verb, bar, total, done: 0, bytes: 0, next_line: Instant::now() + PLAIN_EVERY }
     }
 
-    /// One more thing of `bytes` is done.
+    /// Records one finished item of `bytes` bytes.
     pub fn step(&mut self, bytes: u64) {
         self.done += 1;
         self.bytes += bytes;
@@ -52,7 +53,7 @@ impl Progress {
     }
 }
 
-/// Bytes of which it is only about known how many will come. It shows nothing of what is over at once.
+/// The progress of a download whose total size is only an estimate. It prints nothing if the download is quick.
 pub struct Transfer {
     verb: &'static str,
     bar: Option<ProgressBar>,
@@ -71,7 +72,7 @@ impl Transfer {
         Self { verb, bar, total, next_line: Instant::now() + PLAIN_EVERY }
     }
 
-    /// So many have come.
+    /// Records the total number of bytes received so far.
     pub fn reach(&mut self, bytes: u64) {
         if let Some(bar) = &self.bar {
             bar.set_position(bytes.min(self.total));

@@ -1,4 +1,5 @@
-//! Who a command says it is: a token, a file that holds one, or a user with a password. No secret is an argument.
+//! Resolves a command's credentials: a token, a token file, or a user and password. Coracle's secrets are never
+//! accepted as arguments, where other local users could see them.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -17,27 +18,30 @@ pub const TOKEN: &str = "CORACLE_TOKEN";
 pub const TOKEN_FILE: &str = "CORACLE_TOKEN_FILE";
 pub const USER: &str = "CORACLE_USER";
 pub const PASSWORD_FILE: &str = "CORACLE_PASSWORD_FILE";
-/// A node's own, for a command in its container.
+/// A node's admin token setting. Commands that run in the node's container fall back to it.
 const ADMIN_TOKEN_FILE: &str = "CORACLE_ADMIN_TOKEN_FILE";
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Flags {
     #[arg(long, global = true, value_name = "FILE")]
-    #[arg(help = "File with a token [env: CORACLE_TOKEN_FILE; or the token itself in CORACLE_TOKEN]")]
+    #[arg(
+        help = "File that contains an access token [env: CORACLE_TOKEN_FILE; or the token itself in CORACLE_TOKEN]"
+    )]
     token_file: Option<PathBuf>,
     #[arg(id = "login_user", long = "user", global = true, value_name = "NAME")]
-    #[arg(help = "Log in as this user, whose password is asked for [env: CORACLE_USER]")]
+    #[arg(help = "User to log in as; prompts for the password [env: CORACLE_USER]")]
     user: Option<String>,
     #[arg(id = "login_password_file", long = "password-file", global = true, value_name = "FILE")]
     #[arg(
-        help = "File with that password; - is the first line of standard input [env: CORACLE_PASSWORD_FILE]"
+        help = "File that contains the password of --user; - reads the first line of standard input [env: CORACLE_PASSWORD_FILE]"
     )]
     password_file: Option<PathBuf>,
-    /// What a proxy asks for. Scripts of before there were tokens of our own have it.
+    /// Bearer token for a proxy. Kept for scripts that predate Coracle's own access tokens.
     #[arg(long, global = true, hide = true, value_name = "TOKEN", value_parser = |text: &str| Ok::<_, String>(Secret(text.to_owned())))]
     token: Option<Secret>,
 }
 
+/// The credentials that a command authenticates with.
 #[derive(Debug, Clone, Default)]
 pub enum Proof {
     #[default]
@@ -55,23 +59,23 @@ fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.as_encoded_bytes().trim_ascii().is_empty())
 }
 
-/// A variable that is set, and not blank.
+/// Returns an environment variable, or `None` if it is unset or blank. Fails if it is not UTF-8.
 pub fn text(name: &str) -> Result<Option<String>, Failure> {
     let text = variable(name).map(OsString::into_string).transpose();
     text.map_err(|_| Failure::Usage(format!("{name} is not UTF-8")))
 }
 
-/// Messages repeat the name of a file.
+/// Rejects a token that was passed as a file name, because error messages would print it.
 pub fn check_is_no_token(file: &Path) -> Result<(), Failure> {
     if is_misplaced(&file.to_string_lossy()) {
         return Err(Failure::Usage(format!(
-            "a token stands where the name of a file should: write it into a file, or say who you are by {TOKEN}"
+            "expected a file name, but got a token: write the token to a file, or set {TOKEN}"
         )));
     }
     Ok(())
 }
 
-/// Whether a file cannot be read a second time, by us or by a command that we run.
+/// Whether a file, such as a pipe, cannot be read a second time by this process or its children.
 fn is_fleeting(file: &Path) -> bool {
     file == Path::new(STANDARD)
         || ["/dev/fd", "/dev/stdin"].iter().any(|it| file.starts_with(it))
@@ -79,25 +83,29 @@ fn is_fleeting(file: &Path) -> bool {
 }
 
 impl Flags {
-    /// A flag goes before the variables. `is_local`: nobody has named a node, so it is the one of this container.
+    /// Resolves the credentials. Flags take precedence over environment variables. `is_local` means that the URL is the
+    /// default, so the node in this container is the target and its admin token file may be used.
     pub fn proof(&self, is_local: bool) -> Result<Proof, Failure> {
         let token = self.token.clone().filter(|token| !token.0.trim().is_empty());
         let proof = match (token, &self.token_file, &self.user) {
             (Some(token), None, None) if token.0.contains(TOKEN_PREFIX) => {
                 return Err(Failure::Usage(format!(
-                    "all users of this machine see an argument: give the token as {TOKEN} or by --token-file, and replace it if they may have"
+                    "arguments are visible to all users of this machine: pass the token in {TOKEN} or with --token-file, and replace it if they may have seen it"
                 )));
             }
             (Some(token), None, None) => Proof::Token(token),
             (None, Some(file), None) => Proof::of_file(file)?,
             (None, None, Some(name)) => self.user(name)?,
             (None, None, None) => self.of_variables(is_local)?,
-            _ => return Err(Failure::Usage("say who you are once: by --token-file or by --user".into())),
+            _ => {
+                return Err(Failure::Usage(
+                    "conflicting credentials: use either --token-file or --user".into(),
+                ));
+            }
         };
         if self.password_file.is_some() && !matches!(proof, Proof::User { .. }) {
             return Err(Failure::Usage(
-                "--password-file is that of --user; a password that is set comes from --new-password-file"
-                    .into(),
+                "--password-file requires --user; to set a new password, use --new-password-file".into(),
             ));
         }
         Ok(proof)
@@ -114,10 +122,10 @@ impl Flags {
     }
 
     fn user(&self, name: &str) -> Result<Proof, Failure> {
-        // As curl and etcdctl take it.
+        // Reject NAME:PASSWORD, which curl and etcdctl accept.
         if name.is_empty() || (name.contains(':') && self.password_file.is_none()) {
             return Err(Failure::Usage(
-                "--user takes a name alone: the password is asked for, or is in --password-file".into(),
+                "--user takes only a name: enter the password at the prompt, or use --password-file".into(),
             ));
         }
         let mut file = self.password_file.clone().or_else(|| variable(PASSWORD_FILE).map(PathBuf::from));
@@ -143,12 +151,12 @@ impl Proof {
         } else {
             read(file)
         };
-        token
-            .map(Self::Token)
-            .map_err(|why| Failure::Usage(format!("no token in the file: {why} path={}", file.display())))
+        token.map(Self::Token).map_err(|why| {
+            Failure::Usage(format!("cannot read a token from the file: {why} path={}", file.display()))
+        })
     }
 
-    /// Whether it is meant for a closed cluster, and not for a proxy before an open one.
+    /// Whether these are credentials for Coracle itself, and not for a proxy in front of an unauthenticated cluster.
     pub fn is_of_the_cluster(&self) -> bool {
         match self {
             Self::Nothing => false,
@@ -157,7 +165,7 @@ impl Proof {
         }
     }
 
-    /// The user and its password, which is asked for once.
+    /// Returns the user name and password, if the credentials are a user's. The password is read or prompted for once.
     pub fn login(&self) -> Result<Option<(&str, &Secret)>, Failure> {
         let Self::User { name, file, password } = self else { return Ok(None) };
         if let Some(password) = password.get() {
@@ -165,7 +173,7 @@ impl Proof {
         }
         let read = match file {
             Some(file) => password::read(file)?,
-            None => password::ask(&format!("Password of {name}"), "--password-file")?,
+            None => password::ask(&format!("Password for {name}"), "--password-file")?,
         };
         Ok(Some((name, password.get_or_init(|| read))))
     }
@@ -180,9 +188,10 @@ impl Proof {
         })
     }
 
-    /// The same for a command that we run: each variable, with its value if it has one. A password is never among them.
+    /// The credentials as environment variables for a child command. `None` means that the variable must be removed.
+    /// The password itself is never included.
     pub fn variables(&self) -> [(&'static str, Option<OsString>); 4] {
-        // The command may change its directory.
+        // Use absolute paths, because the child may change its working directory.
         let whole = |file: &PathBuf| std::path::absolute(file).ok().map(OsString::from);
         let (token, token_file, user, password_file) = match self {
             Self::Nothing => (None, None, None, None),
@@ -193,11 +202,11 @@ impl Proof {
         [(TOKEN, token), (TOKEN_FILE, token_file), (USER, user), (PASSWORD_FILE, password_file)]
     }
 
-    /// The same as arguments of curl, without any secret.
+    /// The credentials as curl arguments, which refer to secrets without containing them.
     pub fn for_curl(&self) -> Option<String> {
         Some(match self {
             Self::Nothing => return None,
-            // One that was typed for a proxy is on the screen already.
+            // A proxy token that was given with --token is already on the screen.
             Self::Token(token)
                 if !token.0.contains(TOKEN_PREFIX) && variable(TOKEN).is_none_or(|set| *set != *token.0) =>
             {
@@ -212,15 +221,15 @@ impl Proof {
         })
     }
 
-    /// What to do about a refusal that is for who we are.
+    /// Returns a hint on how to fix an authentication or permission error, or `None` for other errors.
     pub fn advice(&self, problem: &Problem) -> Option<String> {
         let missing = problem.extra.get("missing").and_then(|it| it.as_str());
         Some(match (problem.code, self, missing) {
             (Code::Unauthenticated, Self::Nothing, _) => {
-                format!("say who you are: by {TOKEN}, --token-file FILE or --user NAME")
+                format!("provide credentials with {TOKEN}, --token-file FILE or --user NAME")
             }
             (Code::Unauthenticated, Self::User { .. }, _) => {
-                "an administrator sets a password by `coracle user password NAME`".to_owned()
+                "an administrator can reset the password with `coracle user password NAME`".to_owned()
             }
             (Code::Unauthenticated, ..) => {
                 let place = if let Self::TokenFile(file) = self {
@@ -229,18 +238,18 @@ impl Proof {
                     TOKEN.to_owned()
                 };
                 format!(
-                    "the token is that of {place}. An administrator makes another by `coracle token new`, and its own by `coracle token rescue`"
+                    "the token came from {place}. An administrator can create a new one with `coracle token new`, or replace the admin token with `coracle token rescue`"
                 )
             }
             (Code::PermissionDenied, _, Some("admin *")) => {
                 "this needs an administrator. For your own tokens, use `coracle token rotate` or `coracle token new NAME --own`".to_owned()
             }
             (Code::PermissionDenied, _, Some(rule)) if rule.ends_with("/*") => format!(
-                "`coracle whoami` shows your rules. A list or watch needs a prefix that lies within one, or else {}",
+                "`coracle whoami` shows your rules. To list or watch, use a prefix that one of them covers, or ask for the rule {}",
                 quote(rule)
             ),
             (Code::PermissionDenied, _, Some(rule)) => format!(
-                "`coracle whoami` shows your rules. An administrator allows this by `coracle role set ROLE --add {}`",
+                "`coracle whoami` shows your rules. An administrator can allow this with `coracle role set ROLE --add {}`",
                 quote(rule)
             ),
             (Code::PermissionDenied, ..) => "`coracle whoami` shows your rules".to_owned(),

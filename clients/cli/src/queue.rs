@@ -1,4 +1,5 @@
-//! `queue`: send, receive, settle; look after queues. `queue work` is in `worker.rs`.
+//! The `queue` command, which sends, receives and acknowledges messages, and manages queues. `queue work` is in the
+//! `worker` submodule.
 
 use clap::Subcommand;
 use coracle_client::api::queue::{Message, MessageState, OnBreak, QueueConfig};
@@ -20,176 +21,211 @@ pub enum Queue {
     #[command(
         after_help = "Examples:\n  coracle queue send mail hello\n  coracle queue send mail < letter.txt\n  \
                             coracle queue send mail hello --group ann --delay 5m --dedup-id 7\n  \
-                            coracle queue send gather part --id part-7 --wait 10m      an item of a barrier queue, its ordinal"
+                            coracle queue send gather part --id part-7 --wait 10m      send to a barrier queue, wait for its release"
     )]
     Send(Send),
-    /// Receive messages; acknowledge them by their receipts
+    /// Receive messages, each with a receipt for acknowledging it
     #[command(after_help = "Examples:\n  coracle queue receive mail --wait 20s\n  \
-                            coracle queue receive mail --ack -o raw      only the value; with --max one a line")]
+                            coracle queue receive mail --ack -o raw      print only the value; with --max, one per line")]
     Receive(Receive),
-    /// Acknowledge deliveries: they are done
+    /// Acknowledge messages, so that they are not delivered again
     #[command(after_help = "Example:\n  coracle queue ack mail r1:812-0.830")]
     Ack {
+        /// Name of the queue
         queue: String,
+        /// Receipts of the deliveries, from `receive`
         #[arg(required = true)]
         receipts: Vec<String>,
     },
-    /// Give deliveries back
+    /// Requeue messages that could not be processed
     #[command(
         after_help = "Example:\n  coracle queue nack mail r1:812-0.830 --delay 1m --reason 'mail host is down'"
     )]
     Nack(GiveBack),
-    /// Look at messages without receiving them
+    /// List messages without receiving them
     #[command(
         after_help = "Examples:\n  coracle queue peek mail\n  coracle queue peek mail --state in-flight --limit 10"
     )]
     Peek(Peek),
-    /// Take one message out, whatever its state
+    /// Delete one message, in any state
     #[command(after_help = "Example:\n  coracle queue rm mail 812-0")]
-    Rm { queue: String, id: String },
+    Rm {
+        /// Name of the queue
+        queue: String,
+        /// ID of the message
+        id: String,
+    },
     /// List queues
     #[command(after_help = "Example:\n  coracle queue ls mail.")]
     Ls(Beginning),
-    /// How a queue stands
+    /// Show a queue's status and message counts
     #[command(after_help = "Example:\n  coracle queue show mail")]
-    Show { queue: String },
-    /// Configure a queue by JSON, or show its configuration
+    Show {
+        /// Name of the queue
+        queue: String,
+    },
+    /// Show a queue's configuration, or replace it with JSON
     #[command(after_help = "Examples:\n  coracle queue config mail\n  \
                             coracle queue config mail '{\"visibility\":\"1m\",\"max_deliveries\":3}'\n  \
                             coracle queue config gather '{\"kind\":\"barrier\",\"barrier\":{\"size\":10,\"strict\":true,\"finalizer\":{}}}'")]
     Config {
+        /// Name of the queue
         queue: String,
-        /// The whole configuration: what it leaves out gets its default. `-` reads it from standard input
+        /// Complete new configuration; omitted settings are reset to their defaults. `-` reads standard input
         json: Option<String>,
     },
-    /// Forget a queue with its configuration and messages
+    /// Delete a queue, including its configuration and messages
     #[command(after_help = "Example:\n  coracle queue delete mail")]
-    Delete { queue: String },
+    Delete {
+        /// Name of the queue
+        queue: String,
+    },
     /// Remove all messages that are not in flight
     #[command(after_help = "Example:\n  coracle queue purge mail")]
-    Purge { queue: String },
-    /// Bring dead letters back
+    Purge {
+        /// Name of the queue
+        queue: String,
+    },
+    /// Requeue dead letters
     #[command(
         after_help = "Examples:\n  coracle queue redrive mail.dead\n  coracle queue redrive mail.dead --to mail2"
     )]
     Redrive {
+        /// Name of the queue
         queue: String,
-        /// To this queue instead of the one they died in
+        /// Queue to move the messages to [default: the queue in which they failed]
         #[arg(long, value_name = "QUEUE")]
         to: Option<String>,
     },
-    /// Deliver nothing until `resume`
+    /// Stop delivering messages until `queue resume`
     #[command(after_help = "Example:\n  coracle queue pause mail")]
-    Pause { queue: String },
-    /// Go on delivering
+    Pause {
+        /// Name of the queue
+        queue: String,
+    },
+    /// Resume delivering messages
     #[command(after_help = "Example:\n  coracle queue resume mail")]
-    Resume { queue: String },
-    /// Release the generation of a barrier queue that fills, or give it a signal
+    Resume {
+        /// Name of the queue
+        queue: String,
+    },
+    /// Release the current generation of a barrier queue, or send it a signal
     #[command(after_help = "Examples:\n  coracle queue open gather\n  coracle queue open gather --signal go")]
     Open {
+        /// Name of the queue
         queue: String,
+        /// Signal to send, instead of releasing the generation directly
         #[arg(long, value_name = "NAME")]
         signal: Option<String>,
-        /// Proof of the claim that the queue's guard asks for, such as locks/boss
+        /// Claim that the queue's guard requires, such as locks/boss
         #[arg(long, value_name = "CLAIM", requires = "fence")]
         held: Option<String>,
-        // Not --token, which is the bearer's.
+        /// Fencing token of the --held claim
+        // This cannot be called --token, which is the global option for a bearer token.
         #[arg(id = "fence", long, value_name = "TOKEN", requires = "held")]
         token: Option<u64>,
     },
-    /// Break the generation of a barrier queue that fills
+    /// Break the current generation of a barrier queue, without releasing it
     #[command(after_help = "Example:\n  coracle queue break gather --reason 'wrong batch' --items drop")]
     Break {
+        /// Name of the queue
         queue: String,
+        /// Reason for breaking the generation
         #[arg(long, value_name = "TEXT")]
         reason: String,
-        /// What becomes of its items [default: as configured]
+        /// What to do with the generation's items [default: as configured for the queue]
         #[arg(long, value_enum)]
         items: Option<Items>,
     },
-    /// Run a command for each message: the message on its standard input
+    /// Run a command for each message, with the message on its standard input
     #[command(after_help = worker::EXAMPLES)]
     Work(worker::Work),
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 pub enum Items {
-    /// They belong to the next generation
+    /// Move them to the next generation
     CarryOver,
+    /// Make them dead letters
     DeadLetter,
+    /// Delete them
     Drop,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Send {
+    /// Name of the queue
     queue: String,
     #[command(flatten)]
     pub value: ValueArg,
-    /// At most one message of a group is in flight
+    /// Message group; at most one message of a group is in flight at a time
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
-    /// 0 to 9, the highest first; in queues of kind priority
+    /// Priority from 0 to 9, in queues of kind priority; higher priorities are delivered first
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=9))]
     priority: Option<u8>,
-    /// Not delivered before
+    /// Time before the message can be delivered
     #[arg(long, value_name = "DURATION")]
     delay: Option<Span>,
-    /// Not delivered later than this
+    /// Time after which the message is no longer delivered
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Span>,
-    /// Within the queue's window the same id is the same message
+    /// Deduplication ID; sends with the same ID within the queue's deduplication window count as one message
     #[arg(long, value_name = "ID")]
     dedup_id: Option<String>,
-    /// The name of an item of a barrier queue: once a generation
+    /// Item ID in a barrier queue; each ID counts once per generation
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Wait for the release of the generation of a barrier queue
+    /// How long to wait until the barrier queue releases this item's generation
     #[arg(long, value_name = "DURATION")]
     wait: Option<Span>,
-    /// Something that travels with the message
+    /// Header to attach to the message; can be repeated
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Receive {
+    /// Name of the queue
     queue: String,
-    /// At most so many
+    /// Maximum number of messages to receive
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     max: u32,
-    /// How long to wait for the first
+    /// How long to wait for the first message [default: do not wait]
     #[arg(long, value_name = "DURATION")]
     wait: Option<Span>,
-    /// How long the delivery is nobody else's [default: that of the queue]
+    /// Visibility timeout: how long the messages are hidden from other receivers [default: the queue's setting]
     #[arg(long, value_name = "DURATION")]
     visibility: Option<Span>,
-    /// Acknowledge them once they are printed
+    /// Acknowledge the messages after printing them
     #[arg(long)]
     ack: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct GiveBack {
+    /// Name of the queue
     queue: String,
+    /// Receipts of the deliveries, from `receive`
     #[arg(required = true)]
     receipts: Vec<String>,
     #[command(flatten)]
     how: HowBack,
 }
 
-/// How a delivery is given back, of a queue or of a subscription.
+// The options of `nack`, shared by queues and subscriptions.
 #[derive(Debug, clap::Args)]
 pub struct HowBack {
-    /// Not again before [default: as the queue has it]
+    /// Time before the message is delivered again [default: the queue's setting]
     #[arg(long, value_name = "DURATION")]
     delay: Option<Span>,
-    /// The delivery does not count
+    /// Do not count this delivery as a failed attempt
     #[arg(long)]
     uncounted: bool,
-    /// To the dead letters at once
+    /// Make the message a dead letter immediately, without further retries
     #[arg(long)]
     fatal: bool,
-    /// Why, for people
+    /// Free-form description of the failure
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }
@@ -203,22 +239,27 @@ impl From<HowBack> for Nack {
 
 #[derive(Debug, clap::Args)]
 pub struct Peek {
+    /// Name of the queue
     queue: String,
-    /// Only messages of this state
+    /// State of the messages to list
     #[arg(long, value_enum)]
     state: Option<State>,
+    /// Maximum number of messages to list
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1000))]
     limit: u64,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum State {
+    /// Available for delivery
     Ready,
-    /// Behind another of their group
+    /// Waiting behind another message of the same group
     Blocked,
+    /// Waiting for a delay to end
     Delayed,
+    /// Delivered, but not yet acknowledged
     InFlight,
-    /// Items of a barrier queue that wait
+    /// Waiting for the release of a barrier queue
     Held,
 }
 
@@ -323,7 +364,7 @@ async fn send(connection: &Connection, args: Send) -> Result<(), Failure> {
     connection.output().item(&sent, &fields)
 }
 
-/// Say it if it was given.
+/// Applies an optional argument to the message builder, if it was given.
 fn with<T>(send: SendMessage, given: Option<T>, say: fn(SendMessage, T) -> SendMessage) -> SendMessage {
     match given {
         Some(given) => say(send, given),
@@ -347,13 +388,13 @@ async fn receive(connection: &Connection, args: Receive) -> Result<(), Failure> 
     }
     let jobs = receive.await?;
     if jobs.is_empty() {
-        say!("coracle: nothing to be had");
+        say!("coracle: no message is available");
         return Err(Failure::Exit(WAIT_RAN_OUT));
     }
     let messages: Vec<Message> = jobs.iter().map(|job| job.message().clone()).collect();
     let output = connection.output();
     if output.format() == Format::Raw {
-        // The bytes as they were sent; receipts are for those who ask for JSON.
+        // Print only the bodies, as they were sent. The other formats include the receipts.
         output::messages(messages.iter().map(|message| &*message.value.bytes), args.max)?;
     } else {
         output.list(&messages, &["RECEIPT", "TRIES", "VALUE"], |message| {
@@ -368,7 +409,7 @@ async fn receive(connection: &Connection, args: Receive) -> Result<(), Failure> 
     Ok(())
 }
 
-/// What became of each receipt.
+/// Prints the outcome of an `ack` or `nack` for each receipt.
 pub fn settled(connection: &Connection, settled: &SettledMany) -> Result<(), Failure> {
     connection.output().list(&settled.items, &["RECEIPT", "OK"], |item| {
         vec![item.receipt.clone(), if item.ok { "yes" } else { "stale" }.to_owned()]

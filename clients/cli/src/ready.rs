@@ -1,4 +1,5 @@
-//! `ready`: whether one node takes requests, for the health check of a container and for scripts that restart.
+//! The `ready` command, which checks that a node is serving. It is meant for container health checks and restart
+//! scripts.
 
 use std::time::Duration;
 
@@ -12,15 +13,16 @@ pub const HELP: &str = "Examples:
   coracle ready
   coracle ready --timeout 5m
 
-It asks /readyz for three seconds, or as long as --timeout says. Of several URLs each must be ready. The address of
---metrics-listen will do, and needs no certificate.";
+This polls /readyz for three seconds, or for --timeout. With several URLs, all of them must be ready. You can \
+also use the --metrics-listen address, which needs no certificate.";
 
-/// Less than a health check waits, and more than the two seconds after which a node says why it cannot read.
+/// The default timeout. It is shorter than a health check's timeout, and longer than the two seconds after which a
+/// node reports why it cannot serve reads.
 const BRIEFLY: Duration = Duration::from_secs(3);
 
 pub async fn run(connection: &Connection) -> Result<(), Failure> {
     let patience = connection.timeout.map_or(BRIEFLY, Span::as_duration);
-    // A client of all would be content with any.
+    // Use one client per URL: a client with all URLs would succeed if any of them is ready.
     for url in connection.url.trim_end_matches([',', ' ']).split(',') {
         connection.nameless().client_of(url, patience)?.ready().await?;
     }

@@ -1,4 +1,5 @@
-//! `snapshot restore` and `recover`: a cluster again, from a snapshot or from what one member has on its disk.
+//! The `snapshot restore` and `recover` commands, which bootstrap a new cluster from a backup or from one member's
+//! data directory.
 
 use std::path::{Path, PathBuf};
 
@@ -14,39 +15,40 @@ use crate::exit::{ERROR, Failure};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "It makes the data directory of a new cluster, and asks no node. Settings come from flags, variables and a file, as
-those of `serve` do. Sessions, locks and receipts of the old cluster end, and messages in flight come back.
+    after_help = "This creates the data directory of a new cluster, without contacting any node. As with `serve`, settings come \
+from flags, environment variables and the configuration file. The old cluster's sessions, locks and receipts \
+end, and messages that were in flight are requeued.
 
-Disable the old members first: if a majority of them comes back, it can serve as a second cluster. An old member stops
-for good when it dials the new cluster, unless the old cluster is serving at that moment (see --replace).
+Disable the old members first: if a majority of them restarts, it can serve as a second cluster. An old member \
+stops permanently when it connects to the new cluster, unless the old cluster is still serving (see --replace).
 
 Examples:
-  coracle snapshot restore today.snap --data /var/lib/coracle      a cluster of one; others can --join it
+  coracle snapshot restore today.snap --data /var/lib/coracle      one node; others can then --join it
   coracle snapshot restore today.snap --data /var/lib/coracle --name n1 --epoch 1798200000 \\
-      --initial-cluster n1=10.0.0.1:7071,n2=10.0.0.2:7071,n3=10.0.0.3:7071      on each of three, with its name"
+      --initial-cluster n1=10.0.0.1:7071,n2=10.0.0.2:7071,n3=10.0.0.3:7071      on each node, with its name"
 )]
 pub struct Restore {
-    /// What `snapshot save` has written
+    /// Backup file from `snapshot save`
     #[arg(value_parser = PathBufValueParser::new().try_map(config::path))]
     file: PathBuf,
-    /// An empty directory for the node
+    /// Data directory to create for the node; it must be empty
     #[arg(long, value_name = "DIR")]
     data: Option<String>,
-    /// Of the node
+    /// Name of the node
     #[arg(long)]
     name: Option<String>,
-    /// All founders, if there are several
+    /// Names and peer addresses of all initial members, if there are several
     #[arg(long, value_name = "NAME=HOST:PORT,…")]
     initial_cluster: Option<String>,
-    /// As `serve` will be given it
+    /// Cluster token, the same as you will pass to `serve`
     #[arg(long, value_name = "TEXT")]
     cluster_token: Option<String>,
-    #[arg(long, value_name = "FILE", help = "The node's settings as TOML [env: CORACLE_CONFIG=]")]
+    #[arg(long, value_name = "FILE", help = "The node's TOML configuration file [env: CORACLE_CONFIG=]")]
     config: Option<PathBuf>,
-    /// Although the settings have `join`: this is the one node that is restored, and the others start empty
+    /// Restore even though the settings include `join`; only this node is restored, and the others start empty
     #[arg(long, conflicts_with = "initial_cluster")]
     alone: bool,
-    /// Also stop old members whose cluster is still serving, when they dial the new cluster
+    /// Stop old members that connect to the new cluster, even if their cluster is still serving
     #[arg(long, conflicts_with = "trial")]
     replace: bool,
     #[command(flatten)]
@@ -55,14 +57,14 @@ pub struct Restore {
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "When most members are lost for good, or data directories do not fit together any more. Take the member that
-has the last log entry of the highest term, and then the highest index, as the command says. The data in DIR stay
-as they are, and what only other members had acknowledged is not in the new cluster. Its other members begin with
-empty directories and --join.
+    after_help = "Use this when a majority of the members is permanently lost, or their data directories are inconsistent with \
+each other. Choose the member whose last log entry has the highest term, and then the highest index; the command \
+prints both. The --from directory is not modified. Writes that only other members acknowledged are lost. The \
+new cluster has one member; start the others with empty directories and --join.
 
-Disable the lost members first: they can be a majority by themselves, and serve as a second cluster if they come back.
-Run the new cluster at the old member's peer address. Old members that dial it there stop for good, even if their
-cluster is serving. To examine a copy of a live cluster's data, pass --trial.
+Disable the lost members first: if they restart, they can form a majority and serve as a second cluster. Run the \
+new cluster at the old member's peer address. Old members that connect to it there stop permanently, even if \
+their cluster is serving. To examine a copy of a live cluster's data, pass --trial.
 
 Example:
   coracle recover --from /var/lib/coracle --data /var/lib/coracle-new
@@ -72,7 +74,7 @@ pub struct Recover {
     /// Data directory of a member that is not running
     #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
     from: PathBuf,
-    /// An empty directory for the new cluster of one
+    /// Data directory to create for the new single-node cluster; it must be empty
     #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
     data: PathBuf,
     #[command(flatten)]
@@ -81,10 +83,10 @@ pub struct Recover {
 
 #[derive(Debug, clap::Args)]
 struct Begin {
-    /// The time of the restore, as `date +%s` prints it; the same on all initial members [default: now]
+    /// Time of the restore, as `date +%s` prints it; must be the same on all initial members [default: now]
     #[arg(long, value_name = "SECONDS")]
     epoch: Option<u64>,
-    /// Skip so many ids of a counter, more than the old cluster can have given out since; may be repeated
+    /// Counter to advance, and by how much; use more than the old cluster can have issued since. Can be repeated
     #[arg(long, value_name = "NAME=COUNT", value_parser = advance)]
     advance_counter: Vec<(String, i64)>,
     /// Make a copy that never stops a member of the old cluster
@@ -108,13 +110,15 @@ fn advance(text: &str) -> Result<(String, i64), &'static str> {
         text.rsplit_once('=').and_then(|(name, count)| Some((name.to_owned(), count.trim().parse().ok()?)));
     parsed
         .filter(|(name, count)| !name.is_empty() && *count > 0)
-        .ok_or("a counter and a whole number above 0, such as order-ids=1000000")
+        .ok_or("expected a counter name and a positive whole number, such as order-ids=1000000")
 }
 
 pub async fn restore(connection: &Connection, restore: Restore) -> Result<(), Failure> {
     let Restore { file, data, name, initial_cluster, cluster_token, config, alone, replace, begin } = restore;
     if file == Path::new("-") {
-        return Err(Failure::Usage("a restore reads the snapshot twice: give it as a file".into()));
+        return Err(Failure::Usage(
+            "cannot restore from standard input, because the snapshot is read twice: specify a file".into(),
+        ));
     }
     let flags = [
         ("data", data),
@@ -126,7 +130,7 @@ pub async fn restore(connection: &Connection, restore: Restore) -> Result<(), Fa
     let config = Config::load(flags, std::env::vars_os(), config.as_deref());
     let config = config.map_err(|error| Failure::Usage(error.to_string()))?;
     if !alone && !config.join.is_empty() && config.initial_cluster.0.len() < 2 {
-        let reason = "the settings have `join`, but each restored node would be a cluster of its own: restore one node only, with --alone, and start the others with empty directories";
+        let reason = "the settings include `join`, but each restored node would form a separate cluster: restore only one node, with --alone, and start the others with empty directories";
         return Err(nothing("restored", reason));
     }
     let beginning = begin.beginning(replace);
@@ -136,7 +140,7 @@ pub async fn restore(connection: &Connection, restore: Restore) -> Result<(), Fa
     let others: Vec<_> =
         config.initial_cluster.0.iter().map(|it| &*it.name).filter(|it| *it != config.name).collect();
     report(connection, &made, &config.data, others.len() + 1)?;
-    say!("coracle: what was written after {} is not in it", written(&made.cluster));
+    say!("coracle: the restored data does not include writes after {}", written(&made.cluster));
     if !others.is_empty() {
         say!(
             "coracle: restore the same file with the same --epoch for {} before you start any of them",
@@ -160,7 +164,7 @@ pub async fn recover(connection: &Connection, recover: Recover) -> Result<(), Fa
     let others: Vec<_> = former.iter().filter(|other| *other != name).map(String::as_str).collect();
     if !others.is_empty() {
         say!(
-            "coracle: missing may be what {} acknowledged without {name}, which has come to revision {revision} of {}. Its last writes may never have been acknowledged",
+            "coracle: warning: writes acknowledged only by {} may be lost. The recovered data is from {name} and ends at revision {revision}, written at {}. Its last writes may never have been acknowledged",
             others.join(" and "),
             written(&made.cluster)
         );
@@ -190,15 +194,15 @@ fn warn_of_old_members(members: &str, replacement: Replacement) {
         Replacement::Declared => ", even if the old cluster is serving (--trial prevents that)",
     };
     say!(
-        "coracle: disable {members} before you start the new cluster: members that come back can be a majority by themselves, and serve as a second cluster"
+        "coracle: disable {members} before you start the new cluster: if they restart, they can form a majority and serve as a second cluster"
     );
     say!(
-        "coracle: an old member stops for good if it reaches the new cluster at an old member's peer address, with the same peer secret or CA{exception}"
+        "coracle: an old member stops permanently if it reaches the new cluster at an old member's peer address, with the same peer secret or CA{exception}"
     );
 }
 
 fn nothing(done: &str, reason: &str) -> Failure {
-    say!("coracle: nothing {done}: {reason}");
+    say!("coracle: nothing was {done}: {reason}");
     Failure::Exit(ERROR)
 }
 
@@ -236,20 +240,20 @@ fn report(connection: &Connection, made: &Restored, data: &Path, founders: usize
     connection.output().item(&shown, &fields)
 }
 
-/// What only the operator can decide.
+/// Prints the consequences of the restore that the operator has to act on.
 fn warn(made: &Restored) {
     if let Some(warning) = &made.warning {
         say!("coracle: {warning}");
     }
     if made.is_closed {
         say!(
-            "coracle: the cluster is closed, with the tokens and passwords of then: revoke again what was revoked since. The secret of its peers is not restored: give all members the old one, or one from `coracle cert secret`"
+            "coracle: authentication is enabled, with the tokens and passwords in the restored data: repeat any later revocations. The peer secret is not restored: give all members the old one, or a new one from `coracle cert secret`"
         );
     }
     let ended = &made.cluster.ended;
     if ended.keys > 0 {
         say!(
-            "coracle: {} key(s) have gone with their sessions or leases: their owners must write them again",
+            "coracle: {} key(s) were deleted with their sessions or leases: their owners must write them again",
             ended.keys
         );
     }
@@ -259,13 +263,13 @@ fn warn(made: &Restored) {
         .collect();
     if !ttls.is_empty() {
         say!(
-            "coracle: all that sessions held is free at once. A holder learns that at its next renewal; one that reaches no node believes in it until its ttl has run out. The longest ttls: {}",
+            "coracle: everything that sessions held is released immediately. A holder finds out at its next renewal; one that cannot reach a node assumes that it still holds its claim until its TTL expires. Longest TTLs: {}",
             ttls.join(", ")
         );
     }
     if !made.set_back.is_empty() {
         say!(
-            "coracle: {} counter(s) are as they were then, such as {:?}. If one gives out ids, advance it before clients come: --advance-counter",
+            "coracle: {} counter(s) have their values from the restored data, such as {:?}. If a counter issues IDs, advance it with --advance-counter before clients connect",
             made.set_back.len(),
             &made.set_back[..made.set_back.len().min(5)]
         );

@@ -1,6 +1,7 @@
-//! Messages for people.
+//! Defines the macro that prints messages to standard error.
 
-/// `eprintln!` without its panic when standard error is closed: there may be a command to stop or a lock to give back.
+/// Like `eprintln!`, but does not panic if standard error is closed: the process may still have to stop a command or
+/// release a lock.
 macro_rules! say {
     ($($words:tt)*) => {{
         let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($words)*)));

@@ -1,4 +1,4 @@
-//! `semaphore`: hold permits, with or without a command under them; look, set the limit, break.
+//! The `semaphore` command, which holds permits, optionally while a command runs, and manages semaphores.
 
 use clap::Subcommand;
 use coracle_client::api::SessionId;
@@ -11,13 +11,13 @@ use crate::exit::Failure;
 use crate::which::Beginning;
 
 const EXAMPLES: &str = "Examples:
-  coracle semaphore gpu --limit 4 -- ./train.sh           one of four at a time
-  coracle semaphore gpu --permits 2 --wait 0 -- ./big.sh  only if two are free (else exit code 4)
+  coracle semaphore gpu --limit 4 -- ./train.sh           run at most four at a time
+  coracle semaphore gpu --permits 2 --wait 0 -- ./big.sh  exit with code 4 unless two permits are free
   coracle semaphore show gpu
-  coracle semaphore hold show --limit 1 -- true           one whose name is one of the subcommands
+  coracle semaphore hold show --limit 1 -- true           use a semaphore with the same name as a subcommand
 
-The command gets CORACLE_SEMAPHORE_NAME, CORACLE_SEMAPHORE_TOKEN and CORACLE_SEMAPHORE_SESSION, and is stopped in time if
-the permits are being lost, as under `coracle lock`.";
+The command gets the variables CORACLE_SEMAPHORE_NAME, CORACLE_SEMAPHORE_TOKEN and CORACLE_SEMAPHORE_SESSION. \
+As with `coracle lock`, it is stopped before another client can acquire its permits.";
 
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, after_help = EXAMPLES)]
@@ -30,34 +30,46 @@ pub struct Semaphore {
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Hold permits; the same as without this word
+    /// Hold permits; the same as `coracle semaphore NAME`
     #[command(after_help = "Example:\n  coracle semaphore hold ls --limit 2 -- true")]
     Hold(Hold),
     /// List semaphores
     #[command(after_help = "Example:\n  coracle semaphore ls -o ndjson")]
     Ls(Beginning),
-    /// The limit, who holds permits, and who waits
+    /// Show a semaphore's limit, holders and waiters
     #[command(after_help = "Example:\n  coracle semaphore show gpu")]
-    Show { name: String },
-    /// Set the limit; a lower one takes nothing away
+    Show {
+        /// Name of the semaphore
+        name: String,
+    },
+    /// Set a semaphore's limit; lowering it does not revoke permits that are held
     #[command(after_help = "Example:\n  coracle semaphore limit gpu 8")]
-    Limit { name: String, limit: u64 },
-    /// End every hold: the next in line get their permits
+    Limit {
+        /// Name of the semaphore
+        name: String,
+        /// New total number of permits
+        limit: u64,
+    },
+    /// Force-release all permits, so that the next waiters acquire them
     #[command(after_help = "Example:\n  coracle semaphore break gpu --reason 'the host is gone'")]
     Break {
+        /// Name of the semaphore
         name: String,
-        /// Why, for the record
+        /// Reason for breaking the semaphore, which is recorded
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         reason: String,
     },
-    /// Hand permits to another session
+    /// Transfer held permits to another session
     #[command(
         after_help = "Example:\n  coracle semaphore transfer gpu --from 7587d8aa00000001 --to 7587d8aa00000002"
     )]
     Transfer {
+        /// Name of the semaphore
         name: String,
+        /// Session that holds the permits
         #[arg(long, value_name = "SESSION")]
         from: SessionId,
+        /// Session that receives the permits
         #[arg(long, value_name = "SESSION")]
         to: SessionId,
     },
@@ -68,13 +80,13 @@ pub struct Hold {
     /// Name of the semaphore: any text up to 512 bytes
     #[arg(required = true)]
     pub name: Option<String>,
-    /// How many there are; makes the semaphore if it is not there
+    /// Total number of permits; creates the semaphore if it does not exist
     #[arg(long, value_name = "N")]
     pub limit: Option<u64>,
-    /// How many to take, all or none
+    /// Number of permits to acquire, all at once
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub permits: u64,
-    /// What it is for, for those who look
+    /// Free-form description of this claim, visible to clients that inspect the semaphore
     #[arg(long, value_name = "TEXT")]
     pub note: Option<String>,
     #[command(flatten)]

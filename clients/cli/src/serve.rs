@@ -1,4 +1,5 @@
-//! `serve`: run a node. Settings, their layers and their help live in the server; here they become flags.
+//! The `serve` command, which runs a node. The server crate defines the settings, their precedence and their help
+//! text; this module turns them into flags.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -13,14 +14,15 @@ use crate::exit::{ERROR, Failure, USAGE};
 const EXAMPLES: &str = "Examples:
   coracle serve
   coracle serve --data /var/lib/coracle --listen 10.0.0.1:7070 --peer-listen 10.0.0.1:7071
-  coracle serve --join http://10.0.0.1:7070      on another machine: a further member
+  coracle serve --join http://10.0.0.1:7070      on another machine: add a member to that cluster
   coracle serve --name n1 --initial-cluster n1=10.0.0.1:7071,n2=10.0.0.2:7071,n3=10.0.0.3:7071 \\
       --listen 10.0.0.1:7070 --peer-listen 10.0.0.1:7071
   coracle serve --config coracle.toml --print-config
 
-Each flag is also a variable CORACLE_<FLAG> and a key of the TOML file. Flags win over variables, those over the file.";
+Each flag can also be set as the environment variable CORACLE_<FLAG> or as a key in the TOML file. Flags take \
+precedence over variables, and variables over the file.";
 
-/// The settings given as flags, by name, as text.
+/// The arguments of `serve`. Settings are kept as unparsed name and value pairs.
 #[derive(Debug)]
 pub struct Serve {
     config: Option<PathBuf>,
@@ -34,16 +36,16 @@ impl clap::Args for Serve {
             .long("config")
             .value_name("FILE")
             .value_parser(value_parser!(PathBuf))
-            .help("Settings as TOML [env: CORACLE_CONFIG=]");
+            .help("Configuration file in TOML format [env: CORACLE_CONFIG=]");
         let print = Arg::new("print_config")
             .long("print-config")
             .action(ArgAction::SetTrue)
-            .help("Print every setting with its value and where that came from, and do nothing");
+            .help("Print every setting with its value and source, then exit");
         let settings = SETTINGS.iter().map(|setting| {
-            // Once for each flag, and clap wants to keep it.
+            // clap needs a `'static` string. The leak is small: one string per flag.
             let arg = Arg::new(setting.name).long(&*setting.flag().leak());
             if setting.value_name.is_empty() {
-                // The flag alone says yes.
+                // A boolean flag without a value means true.
                 let arg = arg.num_args(0..=1).require_equals(true).default_missing_value("true");
                 return arg.value_name("BOOL").help(setting.help);
             }
@@ -82,7 +84,8 @@ impl FromArgMatches for Serve {
     }
 }
 
-/// End the process with words that the parser has refused. Of `serve` that is a line of its log, and in the form of those.
+/// Prints a clap error or the help, and exits. If `serve` is set to log JSON, its errors are printed as a JSON log
+/// line.
 pub fn refuse(words: &[OsString], error: &clap::Error) -> ! {
     if error.use_stderr() && words.get(1).is_some_and(|word| word == "serve") {
         let (flag, file) = (value_of("--log-format", words), value_of("--config", words));
@@ -95,24 +98,30 @@ pub fn refuse(words: &[OsString], error: &clap::Error) -> ! {
     error.exit()
 }
 
-/// Flags that all commands take, and that would only seem to protect a node.
+/// Returns an error if `serve` was given a global client flag, which would appear to secure the node but do nothing.
 pub fn flag_of_clients(words: &[OsString]) -> Option<clap::Error> {
     let instead = [
-        ("--cert", "a node's certificate is --tls-cert"),
-        ("--key", "a node's key is --tls-key"),
-        ("--cacert", "a node trusts --tls-client-ca, --peer-tls-ca and --join-ca"),
+        ("--cert", "set a node's certificate with --tls-cert"),
+        ("--key", "set a node's private key with --tls-key"),
+        ("--cacert", "set a node's trusted CAs with --tls-client-ca, --peer-tls-ca and --join-ca"),
         (
             "--token",
-            "--admin-token-file closes a new cluster, and --tls-client-auth required keeps strangers out",
+            "--admin-token-file enables authentication on a new cluster, and --tls-client-auth required rejects clients without a certificate",
         ),
-        ("--token-file", "--admin-token-file closes a new cluster, and --join-token-file joins a closed one"),
-        ("--user", "a node runs as whoever starts it, and --admin-token-file closes a new cluster"),
-        ("--password-file", "--admin-token-file closes a new cluster"),
-        ("--url", "a node takes --listen, --advertise-url and --join"),
+        (
+            "--token-file",
+            "--admin-token-file enables authentication on a new cluster, and --join-token-file joins a cluster that has it enabled",
+        ),
+        (
+            "--user",
+            "a node runs as the user that starts it, and --admin-token-file enables authentication on a new cluster",
+        ),
+        ("--password-file", "--admin-token-file enables authentication on a new cluster"),
+        ("--url", "set a node's addresses with --listen, --advertise-url and --join"),
     ];
     let own = &words[words.iter().position(|word| word == "serve")?..];
     let (flag, instead) = instead.into_iter().find(|(flag, _)| value_of(flag, own).is_some())?;
-    let message = format!("{flag} is for commands that ask a node: {instead}\n");
+    let message = format!("{flag} applies only to client commands: {instead}\n");
     Some(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, message))
 }
 
@@ -141,7 +150,7 @@ pub fn run(serve: &Serve) -> Result<(), Failure> {
         return Ok(());
     }
     coracle_server::serve(config).map_err(|error| {
-        // Like the log before it: whoever does not read it must not keep the process.
+        // As with the rest of the log, a reader that has stalled must not keep the process from exiting.
         telemetry::last_words(format, &error.to_string());
         Failure::Exit(if matches!(error, RunError::Config(_)) { USAGE } else { ERROR })
     })

@@ -1,4 +1,4 @@
-//! `service`: register an instance, with or without a command under it; look, pick, follow, drain.
+//! The `service` command, which registers, lists, picks, watches and drains service instances.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -17,33 +17,44 @@ use crate::which::Beginning;
 
 #[derive(Debug, Subcommand)]
 pub enum Service {
-    /// Register an instance, while a command runs or until interrupted
+    /// Register an instance while a command runs or until interrupted
     #[command(after_help = REGISTER)]
     Register(Register),
-    /// Take an instance out now
+    /// Deregister an instance immediately
     #[command(after_help = "Example:\n  coracle service deregister web web-1")]
-    Deregister { name: String, id: String },
+    Deregister {
+        /// Name of the service
+        name: String,
+        /// ID of the instance
+        id: String,
+    },
     /// List services
     #[command(after_help = "Example:\n  coracle service ls")]
     Ls(Beginning),
-    /// The instances of a service
+    /// Show the instances of a service
     #[command(after_help = "Example:\n  coracle service show web")]
-    Show { name: String },
-    /// Whom to call: prints host:port
+    Show {
+        /// Name of the service
+        name: String,
+    },
+    /// Pick an instance to call, and print its host:port
     #[command(after_help = PICK)]
     Pick(PickArgs),
-    /// Follow the instances to call; run a command with them at each change
+    /// Watch a service's instances, and optionally run a command on each change
     #[command(after_help = WATCH)]
     Watch(Watch),
-    /// Pick an instance no more, remove it when the time is over
+    /// Stop picking an instance, and deregister it after a deadline
     #[command(after_help = "Example:\n  coracle service drain web web-1 --deadline 1m")]
     Drain {
+        /// Name of the service
         name: String,
+        /// ID of the instance
         id: String,
+        /// Time after which the instance is deregistered
         #[arg(long, value_name = "DURATION", default_value = "30s")]
         deadline: Span,
     },
-    /// Show how a service is run, or change it; settings that are not named stay
+    /// Show or change a service's settings; settings that you do not specify are kept
     #[command(after_help = "Example:\n  coracle service config web --protect 0.5 --deregister-after 5m")]
     Config(Config),
 }
@@ -53,12 +64,13 @@ const REGISTER: &str = "Examples:
   coracle service register web --address 10.0.0.7 --port 8080 --id web-1 --tag blue --meta owner=ann
   coracle service register db --address db.example --port 5432 --permanent
 
-The command gets CORACLE_SERVICE_NAME and CORACLE_SERVICE_ID, and runs in its own process group. When it ends, the
-instance is deregistered and the exit code is that of the command; told to stop, we deregister first. What is lost
-meanwhile is registered again. If no node answers within 3 s, the command starts and is registered when one does.";
+The command runs in its own process group, and gets the variables CORACLE_SERVICE_NAME and CORACLE_SERVICE_ID. \
+When it exits, the instance is deregistered and its exit code is returned. On a stop signal, the instance is \
+deregistered before the command gets the signal. A registration that is lost is restored automatically. If no \
+node responds within 3 s, the command starts anyway, and is registered as soon as one does.";
 
 const PERMANENT: &str = "a permanent instance keeps its status until `coracle service deregister`, even if its process \
-    dies; `coracle service register NAME --port PORT -- CMD` makes one that goes with it";
+    dies; `coracle service register NAME --port PORT -- CMD` registers one that ends with its process";
 
 const PICK: &str = "Examples:
   curl http://$(coracle service pick web)/
@@ -66,74 +78,82 @@ const PICK: &str = "Examples:
   coracle service pick web --zone east -n 3 -o json";
 
 const WATCH: &str = "Examples:
-  coracle service watch web                        one line of JSON at each change
-  coracle service watch web -- ./reload.sh         run it at the beginning and at each change
+  coracle service watch web                        print one line of JSON on each change
+  coracle service watch web -- ./reload.sh         run the script at startup and on each change
 
-The command gets CORACLE_SERVICE_NAME, CORACLE_SERVICE_ADDRESSES (host:port, with spaces between) and, on its standard
-input, the instances as JSON. Only one runs at a time, always with the latest; changes that come faster are passed over.";
+The command gets the instances as JSON on standard input, and the variables CORACLE_SERVICE_NAME and \
+CORACLE_SERVICE_ADDRESSES (host:port, separated by spaces). Only one command runs at a time, always with the \
+latest state, so intermediate changes may be skipped.";
 
 #[derive(Debug, clap::Args)]
 pub struct Register {
+    /// Name of the service
     pub name: String,
-    /// Where it can be reached [default: the name of this host]
+    /// Host name or IP address at which callers reach the instance [default: this machine's host name]
     #[arg(long, value_name = "HOST")]
     pub address: Option<String>,
+    /// Port at which callers reach the instance
     #[arg(long)]
     pub port: Option<u16>,
-    /// Its name, unique in the service [default: address and port; without a port the process id, unless --permanent]
+    /// Instance ID, unique within the service [default: address and port; without a port, address and process ID,
+    /// or only the address with --permanent]
     #[arg(long)]
     pub id: Option<String>,
-    /// How long it outlives this process, if that cannot say goodbye
+    /// How long the instance stays registered if this process dies without deregistering it
     #[arg(long, value_name = "DURATION", default_value = "15s")]
     pub ttl: Span,
-    /// It stays when this process ends: it is deregistered by hand
+    /// Keep the instance registered after this process exits, until it is deregistered explicitly
     #[arg(long, conflicts_with_all = ["ttl", "command"])]
     pub permanent: bool,
+    /// URL scheme of the instance, such as http or https
     #[arg(long)]
     pub scheme: Option<String>,
-    /// Its version
+    /// Software version of the instance
     #[arg(long, value_name = "VERSION")]
     pub release: Option<String>,
+    /// Zone of the instance, which `service pick --zone` can prefer
     #[arg(long)]
     pub zone: Option<String>,
-    /// Share of the traffic, 0 to 1000 [default: 100]
+    /// Relative share of the traffic, from 0 to 1000 [default: 100]
     #[arg(long)]
     pub weight: Option<u16>,
-    /// May be given more than once
+    /// Tag to attach to the instance; can be repeated
     #[arg(long = "tag", value_name = "TAG")]
     pub tags: Vec<String>,
-    /// May be given more than once
+    /// Metadata to attach to the instance; can be repeated
     #[arg(long = "meta", value_name = "NAME=VALUE", value_parser = pair)]
     pub meta: Vec<(String, String)>,
-    /// When we are told to stop: time from the farewell to the signal for the command, so that callers can turn away
+    /// Delay between deregistering and passing a stop signal to the command, so that callers can switch away
     #[arg(long, value_name = "DURATION", default_value = "0s", requires = "command")]
     pub linger: Span,
-    /// The command that is the instance
+    /// Command that runs the instance; without one, the instance stays registered until interrupted
     #[arg(last = true, value_name = "CMD")]
     pub command: Vec<OsString>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct PickArgs {
+    /// Name of the service
     pub name: String,
+    /// Load balancing strategy [default: `round_robin`]
     #[arg(long, value_enum)]
     pub strategy: Option<Strategy>,
-    /// With the strategy sticky: the same key, the same instance
+    /// Key for --strategy sticky; the same key picks the same instance
     #[arg(long = "for", value_name = "KEY")]
     pub key: Option<String>,
-    /// From this zone, if there is one
+    /// Zone to prefer, if it has an instance
     #[arg(long)]
     pub zone: Option<String>,
-    /// Up to so many different ones
+    /// Maximum number of distinct instances to pick
     #[arg(short, value_name = "N", default_value_t = 1)]
     pub n: u64,
-    /// Only those with this tag
+    /// Tag that the instances must have
     #[arg(long)]
     pub tag: Option<String>,
-    /// Not this one; may be given more than once
+    /// ID of an instance to exclude; can be repeated
     #[arg(long, value_name = "ID")]
     pub exclude: Vec<String>,
-    /// How long to wait for somebody to be there
+    /// How long to wait for an instance to become available
     #[arg(long, value_name = "DURATION")]
     pub wait: Option<Span>,
 }
@@ -141,53 +161,56 @@ pub struct PickArgs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "snake_case")]
 pub enum Strategy {
-    /// Each in turn
+    /// Each instance in turn
     RoundRobin,
+    /// An instance at random
     Random,
     /// In proportion to the weights
     Weighted,
-    /// The less loaded of two
+    /// The less loaded of two instances
     Least,
-    /// The same for the same --for KEY
+    /// The same instance for the same --for KEY
     Sticky,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Watch {
+    /// Name of the service
     pub name: String,
-    /// All instances, not only those to call
+    /// Include all instances, not only the healthy ones that callers should use
     #[arg(long)]
     pub all: bool,
-    /// The command to run at each change
+    /// Command to run on each change
     #[arg(last = true, value_name = "CMD")]
     pub command: Vec<OsString>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Config {
+    /// Name of the service
     pub name: String,
-    /// If a smaller part is healthy, all are returned: 0 to 1
-    #[arg(long, value_name = "PART")]
+    /// Protection threshold from 0 to 1: if a smaller fraction of the instances is healthy, all are returned
+    #[arg(long, value_name = "FRACTION")]
     pub protect: Option<Ratio>,
-    /// How long a dead instance is shown as critical
+    /// How long an expired instance is shown as critical before it is deregistered
     #[arg(long, value_name = "DURATION")]
     pub deregister_after: Option<Span>,
-    /// A new instance gets its full share after this long
+    /// Time over which a new instance ramps up to its full share of the traffic
     #[arg(long, value_name = "DURATION")]
     pub slow_start: Option<Span>,
-    /// So many reported errors in a row eject an instance, 0 never
+    /// Number of consecutive reported errors that eject an instance; 0 disables ejection
     #[arg(long, value_name = "N")]
     pub eject_errors: Option<u16>,
-    /// For how long
+    /// How long an instance stays ejected
     #[arg(long, value_name = "DURATION")]
     pub eject_for: Option<Span>,
-    /// Settings that are not named get their defaults
+    /// Reset the settings that you do not specify to their defaults
     #[arg(long)]
     reset: bool,
 }
 
 fn pair(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("such as owner=ann")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as owner=ann")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -202,7 +225,10 @@ pub async fn run(connection: &Connection, service: Service) -> Result<(), Failur
         Service::Show { name } => {
             let shown = connection.client()?.service(name).show().await?;
             if shown.degraded {
-                say!("coracle: too few are healthy: callers get all of them healthy={}", shown.healthy);
+                say!(
+                    "coracle: too few instances are healthy, so callers also get unhealthy ones healthy={}",
+                    shown.healthy
+                );
             }
             if shown.items.iter().any(|it| it.liveness == api::Liveness::Permanent) {
                 say!("coracle: {PERMANENT}");
@@ -299,11 +325,11 @@ fn row(instance: &Instance) -> Vec<String> {
 
 async fn pick(connection: &Connection, args: PickArgs) -> Result<(), Failure> {
     if (args.strategy == Some(Strategy::Sticky)) != args.key.is_some() {
-        return Err(Failure::Usage("--for goes with --strategy sticky, and only with it".to_owned()));
+        return Err(Failure::Usage("--for and --strategy sticky must be used together".to_owned()));
     }
     let picked = asked(&connection.client()?, &args).several(args.n).await?;
     if picked.degraded {
-        say!("coracle: too few are healthy: this is one of all");
+        say!("coracle: too few instances are healthy, so the pick may be an unhealthy one");
     }
     match connection.output().format_or(Format::Raw) {
         Format::Raw => picked.items.iter().for_each(|instance| println!("{}", instance.authority())),

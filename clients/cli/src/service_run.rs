@@ -1,4 +1,5 @@
-//! Commands around a service: one that is an instance, and one that is run at each change.
+//! Runs the child commands of `service register`, where the command is the instance, and of `service watch`, where it
+//! runs on each change.
 
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
@@ -14,8 +15,8 @@ use crate::exit::{CLAIM_LOST, Failure, NOT_ALLOWED};
 use crate::supervisor::signals::ENDING;
 use crate::supervisor::{Command, Running, Signal, Signals};
 
-/// Register an instance for as long as the command runs, or until interrupted. A signal to stop deregisters it first; the
-/// command gets the signal `linger` later.
+/// Keeps an instance registered while the command runs, or until interrupted. On a stop signal, the instance is
+/// deregistered first, and the command gets the signal `linger` later.
 pub async fn register(
     service: &Service,
     name: &str,
@@ -63,7 +64,7 @@ pub async fn register(
         match tokio::time::timeout(FAREWELL, registration.deregister()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => say!("coracle: {error}"),
-            Err(_) => say!("coracle: could not be deregistered in time"),
+            Err(_) => say!("coracle: timed out deregistering the instance; it will expire with its TTL"),
         }
     }
     let code = match (stop, running) {
@@ -92,8 +93,8 @@ pub async fn register(
     if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
 }
 
-/// Register and start the command. A server starts though the cluster is away; if it ends before a node has answered,
-/// that is our exit.
+/// Registers the instance and starts the command. The command starts after [`REGISTRATION_WAIT`] even if the cluster
+/// is unreachable. If it exits before a node responds, its exit code is returned as a failure.
 async fn begin<'a>(
     registering: impl Future<Output = Result<Registration, Error>>,
     command: Command<'a>,
@@ -103,7 +104,7 @@ async fn begin<'a>(
     if let Ok(registered) = tokio::time::timeout(HEAD_START, signals.unless_stopped(&mut registering)).await {
         return Ok((registered?, command.start().await?));
     }
-    say!("coracle: no node has answered: starting the command, which is registered when one does");
+    say!("coracle: no node has responded; starting the command, and registering it as soon as one does");
     let mut running = command.start().await?;
     let mut is_stopping = false;
     loop {
@@ -125,16 +126,16 @@ async fn begin<'a>(
     }
 }
 
-/// How long a command waits for its registration.
+/// How long to wait for the registration before starting the command anyway.
 const HEAD_START: Duration = Duration::from_secs(3);
-/// Longest time for deregistering. If nobody answers, the ttl will tell.
+/// The timeout for deregistering. If no node responds, the instance expires with its TTL.
 const FAREWELL: Duration = Duration::from_secs(3);
 
 enum Stop {
     Exit(u8),
-    /// The credentials were rejected for good, so the command would run on without ever being registered again.
+    /// The credentials were permanently rejected, so the command would keep running without being registered again.
     Rejected,
-    /// And when it came.
+    /// A stop signal, and the time at which it was received.
     Signal(Signal, Instant),
 }
 
@@ -148,28 +149,30 @@ async fn exited(running: &mut Option<Running<'_>>) -> u8 {
 fn tell(state: RegistrationState, refusal: Option<LossReason>) {
     let text = match state {
         RegistrationState::Suspended if let Some(why) = refusal => {
-            &format!("the registration could not be renewed, trying again: {why}")
+            &format!("cannot renew the registration; retrying: {why}")
         }
         RegistrationState::Registered => "registered",
-        RegistrationState::Draining => "somebody drains this instance: it is picked no more",
-        RegistrationState::Suspended => "the registration could not be renewed, trying again",
+        RegistrationState::Draining => "this instance is being drained, and is no longer picked",
+        RegistrationState::Suspended => "cannot renew the registration; retrying",
         RegistrationState::Ended(RegistrationEnd::Drained) => "drained",
-        RegistrationState::Ended(RegistrationEnd::Deregistered) => "deregistered by somebody else",
-        RegistrationState::Ended(RegistrationEnd::Replaced) => "somebody else has registered this id",
+        RegistrationState::Ended(RegistrationEnd::Deregistered) => "deregistered by another client",
+        RegistrationState::Ended(RegistrationEnd::Replaced) => {
+            "another client has registered an instance with this ID"
+        }
         RegistrationState::Ended(RegistrationEnd::Refused(why)) => {
-            &format!("the registration ends with its ttl: {why}")
+            &format!("the registration will expire with its TTL: {why}")
         }
     };
     say!("coracle: {text}");
 }
 
-/// Print the instances to call, or run a command with them, at the beginning and at each change.
+/// Prints the instances, or runs a command with them, at startup and on each change.
 pub async fn watch(service: Service, name: &str, all: bool, argv: &[OsString]) -> Result<(), Failure> {
     let mut watch = service.watch().from_snapshot();
     let mut seen = Seen::default();
     let mut told: Option<Vec<Instance>> = None;
     loop {
-        // Whatever came while the command ran is one change.
+        // Coalesce all updates that arrived while the command ran.
         let mut look = false;
         let mut next = watch.next().await;
         while let Some(update) = next {
@@ -177,11 +180,11 @@ pub async fn watch(service: Service, name: &str, all: bool, argv: &[OsString]) -
             match &update {
                 Update::Reconnecting { detail } => say!("coracle: reconnecting: {detail}"),
                 Update::Gap { from, to } => {
-                    say!("coracle: changes {from}..={to} are gone, starting anew");
+                    say!("coracle: changes {from}..={to} were compacted; reloading the current state");
                 }
                 _ => {}
             }
-            // With the settings, who is to be called may change without any instance.
+            // A change of settings can affect which instances are returned, even if no instance changed.
             look |= seen.update(&update)? || matches!(update, Update::Change { .. } | Update::Synced { .. });
             next = futures::FutureExt::now_or_never(watch.next()).flatten();
         }
@@ -201,7 +204,7 @@ pub async fn watch(service: Service, name: &str, all: bool, argv: &[OsString]) -
     }
 }
 
-/// An instance without what changes all the time and makes no difference to its callers.
+/// Clears the fields that change constantly and do not matter to callers, so that instances can be compared.
 fn what_matters(instance: &Instance) -> Instance {
     Instance {
         generation: 0,
@@ -214,7 +217,8 @@ fn what_matters(instance: &Instance) -> Instance {
     }
 }
 
-/// Who is to be called: asked for, because the server knows what protects the service. Nobody, if there is no service.
+/// Fetches the instances that callers should use; empty if the service does not exist. This is a request because the
+/// server applies the protection threshold.
 async fn to_call(service: &Service) -> Result<Vec<Instance>, Failure> {
     match patiently(|| service.healthy()).await {
         Ok(ServiceInstances { items, .. }) => Ok(items),
@@ -223,7 +227,7 @@ async fn to_call(service: &Service) -> Result<Vec<Instance>, Failure> {
     }
 }
 
-/// Run the command to its end. That it fails is its own business: the next change is the next attempt.
+/// Runs the command until it exits. A failed command is reported, and is not retried before the next change.
 async fn execute(name: &str, items: &[Instance], argv: &[OsString]) -> Result<(), Failure> {
     let addresses: Vec<String> = items.iter().map(Instance::authority).collect();
     let mut json = serde_json::to_vec(items)?;

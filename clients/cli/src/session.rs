@@ -1,4 +1,4 @@
-//! `session`: look, close, open.
+//! The `session` command, which creates, renews, inspects and closes sessions.
 
 use clap::Subcommand;
 use coracle_client::api::{OnExpire, Progress, SessionCreate, SessionId, SessionState, Span};
@@ -16,60 +16,67 @@ pub enum Session {
     /// List sessions
     #[command(after_help = "Example:\n  coracle session ls")]
     Ls,
-    /// Show a session: what it holds, what it waits for, what else lives with it
+    /// Show a session: what it holds, what it waits for, and what else is attached to it
     #[command(after_help = "Example:\n  coracle session show 7587d8aa00000001")]
-    Show { id: SessionId },
-    /// Close a session: everything it holds is released
+    Show {
+        /// ID of the session
+        id: SessionId,
+    },
+    /// Close a session, which releases everything that it holds
     #[command(after_help = "Example:\n  coracle session rm 7587d8aa00000001")]
-    Rm { id: SessionId },
-    /// Renew a session once; with --progress, say how far its work has come
+    Rm {
+        /// ID of the session
+        id: SessionId,
+    },
+    /// Renew a session once, and optionally report its progress
     #[command(after_help = "Examples:\n  coracle session renew 7587d8aa00000001\n  \
                             coracle session renew 7587d8aa00000001 --progress 40 --note indexing")]
     Renew(Renew),
-    /// Open a session
+    /// Create a session
     #[command(after_help = "Examples:\n  coracle session new --ttl 5m --name batch -o raw\n  \
-                            coracle session new --hold            renewed until Ctrl-C, then closed")]
+                            coracle session new --hold            renew it until Ctrl-C, then close it")]
     New(New),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct New {
-    /// How long it outlives its last renewal [default: that of the server]
+    /// How long the session lasts after its last renewal [default: the server's default]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Span>,
-    /// Who, for those who look
+    /// Free-form name of the session, visible to clients that inspect it
     #[arg(long, value_name = "TEXT")]
     name: Option<String>,
-    /// What its end does to its keys [default: that of the server]
+    /// What happens to attached keys when the session ends [default: the server's default]
     #[arg(long, value_enum)]
     on_expire: Option<KeysAtTheEnd>,
-    /// It counts as stalled if its progress does not move for so long
+    /// Time without a change in reported progress after which the session counts as stalled
     #[arg(long, value_name = "DURATION")]
     stall_after: Option<Span>,
-    /// After it expired, nobody gets its locks for so long
+    /// How long the session's locks cannot be acquired after it expires
     #[arg(long, value_name = "DURATION")]
     lock_delay: Option<Span>,
-    /// Renew it until interrupted, then close it
+    /// Renew the session until interrupted, then close it
     #[arg(long)]
     hold: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Renew {
+    /// ID of the session
     id: SessionId,
-    /// How far the work has come, 0 to 100
+    /// Progress of the session's work, from 0 to 100
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
     progress: Option<u8>,
-    /// A word on it
+    /// Free-form description of the progress
     #[arg(long, value_name = "TEXT", requires = "progress")]
     note: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum KeysAtTheEnd {
-    /// They stay
+    /// Keep the keys
     Release,
-    /// They are deleted
+    /// Delete the keys
     Delete,
 }
 
@@ -149,7 +156,7 @@ async fn show(connection: &Connection, id: SessionId) -> Result<(), Failure> {
     connection.output().item(&session, &fields)
 }
 
-/// `locks/deploy`
+/// Formats a resource as `TYPE/NAME`, such as `locks/deploy`.
 fn name(family: &str, name: &str) -> String {
     format!("{family}/{}", readable(name.as_bytes()))
 }
@@ -202,7 +209,7 @@ async fn open(connection: &Connection, new: New) -> Result<(), Failure> {
         return Ok(());
     }
     let session = signals.unless_stopped(client.sessions().attach(created.id)).await?;
-    say!("coracle: renewed until interrupted session={}", session.id());
+    say!("coracle: renewing the session until interrupted session={}", session.id());
     let mut losses = Box::pin(session.losses());
     let renewed = session.clone();
     let mut refusal = Box::pin(tell_refusal(&renewed));
@@ -211,7 +218,7 @@ async fn open(connection: &Connection, new: New) -> Result<(), Failure> {
             biased;
             Some(lost) = losses.next() => {
                 let what = name(&lost.family, &lost.name);
-                say!("coracle: taken from the session: {what} reason={}", lost.reason);
+                say!("coracle: the session lost {what} reason={}", lost.reason);
             }
             never = &mut refusal => match never {},
             reason = session.lost() => {

@@ -1,4 +1,4 @@
-//! `snapshot`: backups of the whole state, and what is in one.
+//! The `snapshot` command, which saves, verifies and restores backups of the whole state.
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -17,21 +17,22 @@ use crate::{cluster_set, restore, snapshot_save};
 
 #[derive(Debug, Subcommand)]
 pub enum Snapshot {
-    /// Save all there is, at one revision, while the cluster serves
+    /// Save a consistent backup of all data while the cluster is running
     #[command(after_help = snapshot_save::EXAMPLES)]
     Save(snapshot_save::Save),
-    /// Check all of a saved file, and say what is in it; no node is asked
+    /// Verify a backup file and summarize its contents, without contacting a node
     #[command(after_help = "Examples:
   coracle snapshot verify today.snap
   rclone cat remote:backups/today.snap | coracle snapshot verify -
 
-It checks every checksum and the state hash, and needs little memory. The exit code is 1 if the file is no good backup.")]
+This verifies every checksum and the state hash, using little memory. The exit code is 1 if the file is not a \
+valid backup.")]
     Verify {
-        /// The file, or - for standard input
+        /// Backup file, or - for standard input
         #[arg(value_parser = PathBufValueParser::new().try_map(config::path))]
         file: PathBuf,
     },
-    /// Make the data directory of a new cluster out of a saved file
+    /// Create the data directory of a new cluster from a backup file
     Restore(restore::Restore),
 }
 
@@ -46,7 +47,9 @@ pub async fn run(connection: &Connection, snapshot: Snapshot) -> Result<(), Fail
 fn verify(connection: &Connection, file: &Path) -> Result<(), Failure> {
     let found = if file == "-" {
         if std::io::stdin().is_terminal() {
-            return Err(Failure::Usage("- is standard input, which is a terminal: name a file".into()));
+            return Err(Failure::Usage(
+                "cannot read a snapshot from a terminal: specify a file, or pipe one in".into(),
+            ));
         }
         backup::verify(std::io::stdin().lock(), file)
     } else {
@@ -60,7 +63,7 @@ fn verify(connection: &Connection, file: &Path) -> Result<(), Failure> {
     connection.output().item(&item, &fields)
 }
 
-/// What is in a file, for programs and for people.
+/// Summarizes a backup, as JSON and as table rows.
 pub fn describe(file: &Path, contents: &Contents) -> (Value, Vec<(&'static str, String)>) {
     let Contents { position, level, head, families, bytes } = contents;
     let file = file.display().to_string();

@@ -1,4 +1,4 @@
-//! `snapshot save`: a backup into a file, a directory in rotation, or a pipe; once, or again and again.
+//! The `snapshot save` command, which writes a backup to a file, a rotated directory or a pipe, once or periodically.
 
 use std::fs::File;
 use std::io::IsTerminal;
@@ -25,39 +25,41 @@ use crate::supervisor::signals::Signals;
 
 pub const EXAMPLES: &str = "Examples:
   coracle snapshot save today.snap
-  coracle snapshot save last.snap --stale                             without a leader: what the node has
-  coracle snapshot save /var/backups/coracle --keep 48                a line for cron
+  coracle snapshot save last.snap --stale                             save one node's state, without a leader
+  coracle snapshot save /var/backups/coracle --keep 48                keep the newest 48; suitable for cron
   coracle snapshot save /var/backups/coracle --keep 48 --every 1h
   coracle snapshot save - | rclone rcat remote:backups/today.snap
 
-It holds every write that was acknowledged before. A file has mode 0600, and gets its name when it is whole, checked and on
-the disk. A download that breaks is begun again, at the next node of --url.";
+The backup includes every write that was acknowledged before it started, unless you use --stale. A file has mode \
+0600, and gets its final name only after it is complete, verified and synced to disk. An interrupted download is \
+restarted from the next node in --url.";
 
-/// Downloads that may break, unless there are more nodes than that.
+/// The number of download attempts. If there are more URLs than this, each gets one attempt.
 const TRIES: usize = 3;
-/// With `--every`, after a failure.
+/// The longest delay before a failed backup is retried, with `--every`.
 const RETRY: Duration = Duration::from_mins(1);
 
 #[derive(Debug, clap::Args)]
 pub struct Save {
-    /// A file; a directory, where it is named by cluster, time and revision; or - for standard output
+    /// Destination: a file, a directory (files are named by cluster, time and revision), or - for standard output
     #[arg(value_name = "FILE|DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
     to: PathBuf,
-    /// Into a directory: after a good new one, delete all but the newest N of this incarnation of the cluster [default: delete none]
+    /// Number of backups to keep in the directory. After a successful backup, older ones from this incarnation of
+    /// the cluster are deleted [default: keep all]
     #[arg(long, value_name = "N", value_parser = keep)]
     keep: Option<NonZero<usize>>,
-    /// Into a directory: go on until interrupted, with one this often
+    /// Interval at which to save backups to the directory, until interrupted
     #[arg(long, value_name = "DURATION", value_parser = every)]
     every: Option<Duration>,
 }
 
 fn keep(text: &str) -> Result<NonZero<usize>, &'static str> {
-    text.parse().map_err(|_| "a number from 1 on; leave it out to keep all")
+    text.parse().map_err(|_| "must be at least 1; omit --keep to keep all backups")
 }
 
 fn every(text: &str) -> Result<Duration, String> {
     let every = text.parse::<Span>().map_err(|error| error.to_string())?.as_duration();
-    if every < Duration::from_secs(1) { Err("at least 1s".to_owned()) } else { Ok(every) }
+    if every < Duration::from_secs(1) { Err("must be at least 1s".to_owned()) } else { Ok(every) }
 }
 
 enum Target {
@@ -72,16 +74,20 @@ impl Save {
         let wrong = |why: &str| Err(Failure::Usage(format!("{why} path={}", to.display())));
         let rotates = keep.is_some() || every.is_some();
         if rotates && (to == "-" || (to.exists() && !to.is_dir())) {
-            wrong("--keep and --every go with a directory")
+            wrong("--keep and --every require a directory")
         } else if to == "-" {
             Ok(Target::Pipe)
         } else if rotates || to.is_dir() || to.as_os_str().as_encoded_bytes().ends_with(b"/") {
             Ok(Target::Shelf(Shelf { dir: to.clone(), keep: *keep }))
         } else if to.exists() && !to.is_file() {
-            wrong("a device or a pipe would be replaced by a file: write - and redirect standard output")
+            wrong(
+                "the destination is a device or pipe, which would be replaced by a file: specify - and redirect standard output",
+            )
         } else if to.is_symlink() {
-            // The link stays, and leads to the new one.
-            to.canonicalize().map(Target::File).or_else(|_| wrong("a link that leads nowhere"))
+            // Replace the link's target, so that the link points to the new backup.
+            to.canonicalize()
+                .map(Target::File)
+                .or_else(|_| wrong("the destination is a broken symbolic link"))
         } else {
             Ok(Target::File(to.clone()))
         }
@@ -95,13 +101,13 @@ pub async fn run(connection: &Connection, save: Save) -> Result<(), Failure> {
     }
     if matches!(target, Target::Pipe) && std::io::stdout().is_terminal() {
         return Err(Failure::Usage(
-            "- is standard output, which is a terminal: name a file, or add a pipe".into(),
+            "cannot write a snapshot to a terminal: specify a file, or redirect standard output".into(),
         ));
     }
     let tries = if matches!(target, Target::Pipe) { 1 } else { TRIES.max(connection.url.split(',').count()) };
     let saver = Saver { connection, target, tries };
     let signals = Signals::listen();
-    // What is dropped takes its draft with it.
+    // On a signal the save is dropped, which deletes its temporary file.
     let Some(every) = save.every else {
         return tokio::select! {
             done = saver.save(connection.output()) => done,
@@ -123,7 +129,9 @@ async fn show(client: &Coracle, target: &Target) -> Result<(), Failure> {
             format!(" --create-dirs --output-dir {} -OJ", quote(&shelf.dir.to_string_lossy()))
         }
     };
-    say!("coracle: the line saves one, with the mode of your umask, and neither checks it nor deletes any");
+    say!(
+        "coracle: the printed command saves one backup with your umask's mode, and neither verifies it nor deletes old ones"
+    );
     match client.cluster().snapshot().await {
         Err(Error::Shown(line)) => Err(Error::Shown(format!("{line} --fail{to}")).into()),
         other => Ok(other.map(drop)?),
@@ -136,9 +144,9 @@ struct Saver<'a> {
     tries: usize,
 }
 
-/// Why one try has failed.
+/// Why one attempt to save a backup failed.
 enum Failed {
-    /// On the way: another may do.
+    /// The download was interrupted or corrupted, so another attempt may succeed.
     Download(backup::Error),
     Otherwise(Failure),
 }
@@ -150,7 +158,7 @@ impl From<backup::Error> for Failed {
                 Self::Download(error)
             }
             backup::Error::Flaw(_) => {
-                Self::Otherwise(Failure::Other(format!("what the node has sent is {error}")))
+                Self::Otherwise(Failure::Other(format!("the node sent an unusable snapshot: {error}")))
             }
             backup::Error::File { .. } => Self::Otherwise(Failure::Other(format!("not saved: {error}"))),
         }
@@ -158,7 +166,8 @@ impl From<backup::Error> for Failed {
 }
 
 impl Saver<'_> {
-    /// It outlives outages of the cluster and of the disk, but not a first try that shows a mistake.
+    /// Saves a backup at each interval, and survives outages of the cluster and the disk. Returns only if the first
+    /// attempt fails for a reason other than unavailability, which suggests a mistake in the arguments.
     async fn go_on(&self, every: Duration, output: Output) -> Failure {
         let mut is_first = true;
         loop {
@@ -183,7 +192,7 @@ impl Saver<'_> {
             match self.once(&client, output).await {
                 Ok(()) => return Ok(()),
                 Err(Failed::Otherwise(failure)) => return Err(failure),
-                Err(Failed::Download(error)) if left > 0 => say!("coracle: trying again: {error}"),
+                Err(Failed::Download(error)) if left > 0 => say!("coracle: retrying: {error}"),
                 Err(Failed::Download(error)) => say!("coracle: not saved: {error}"),
             }
         }
@@ -222,7 +231,7 @@ impl Saver<'_> {
     }
 }
 
-/// Into a draft, or else to standard output.
+/// Downloads a snapshot into `draft` or, without one, to standard output.
 async fn download(client: &Coracle, draft: Option<&Draft>) -> Result<Contents, Failed> {
     let snapshot = client.cluster().snapshot().await.map_err(|e| Failed::Otherwise(e.into()))?;
     let (mut progress, taken) = (Transfer::new("saving", snapshot.raw_bytes), Taken::default());
@@ -235,7 +244,7 @@ async fn download(client: &Coracle, draft: Option<&Draft>) -> Result<Contents, F
     if let Some(draft) = draft {
         return Ok(draft.fill(pieces, taken).await?);
     }
-    // Not through the buffer of standard output, which looks for line ends.
+    // Bypass the buffer of standard output, which scans for newlines.
     let out = std::io::stdout().as_fd().try_clone_to_owned().map_err(|e| Failed::Otherwise(e.into()))?;
     Ok(backup::pass_on(pieces, File::from(out), Path::new("-"), taken).await?)
 }

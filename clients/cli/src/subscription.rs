@@ -1,4 +1,4 @@
-//! `topic subscription`: durable subscriptions.
+//! The `topic subscription` command, which manages durable subscriptions and receives their messages.
 
 use clap::Subcommand;
 use coracle_client::api::{SessionId, Span, Subscription as View, SubscriptionConfig, SubscriptionMode};
@@ -13,104 +13,129 @@ use crate::queue::{HowBack, settled};
 
 #[derive(Debug, Subcommand)]
 pub enum Subscription {
-    /// Make a subscription, or change the settings that are named: one that exists stays where it is
+    /// Create a subscription, or change the specified settings; an existing subscription keeps its position
     #[command(after_help = "Examples:\n  coracle topic subscription set orders.paid mailer --from first\n  \
                             coracle topic subscription set 'orders.*' ship --exclusive --visibility 1m")]
     Set(Set),
     /// List the subscriptions of a topic or pattern
     #[command(after_help = "Example:\n  coracle topic subscription ls orders.paid")]
-    Ls { topic: String },
-    /// Where a subscription is, and how far behind
+    Ls {
+        /// Name of the topic, or a pattern
+        topic: String,
+    },
+    /// Show a subscription's status and lag
     #[command(after_help = "Example:\n  coracle topic subscription show orders.paid mailer")]
-    Show { topic: String, name: String },
-    /// Forget a subscription
+    Show {
+        /// Name of the topic, or a pattern
+        topic: String,
+        /// Name of the subscription
+        name: String,
+    },
+    /// Delete a subscription
     #[command(after_help = "Example:\n  coracle topic subscription delete orders.paid mailer")]
-    Delete { topic: String, name: String },
-    /// Receive messages; acknowledge them by their receipts
+    Delete {
+        /// Name of the topic, or a pattern
+        topic: String,
+        /// Name of the subscription
+        name: String,
+    },
+    /// Receive messages, each with a receipt for acknowledging it
     #[command(
         after_help = "Examples:\n  coracle topic subscription receive orders.paid mailer --wait 20s\n  \
-                            coracle topic subscription receive orders.paid mailer --ack -o raw      only the body; with --max one a line"
+                            coracle topic subscription receive orders.paid mailer --ack -o raw      print only the bodies"
     )]
     Receive(Receive),
-    /// Acknowledge deliveries: they are done
+    /// Acknowledge messages, so that they are not delivered again
     #[command(after_help = "Example:\n  coracle topic subscription ack orders.paid mailer r1:goMYKQEBGCo")]
     Ack {
+        /// Name of the topic, or a pattern
         topic: String,
+        /// Name of the subscription
         name: String,
+        /// Receipts of the deliveries, from `receive`
         #[arg(required = true)]
         receipts: Vec<String>,
     },
-    /// Give deliveries back
+    /// Requeue messages that could not be processed
     #[command(
         after_help = "Example:\n  coracle topic subscription nack orders.paid mailer r1:goMYKQEBGCo --delay 1m"
     )]
     Nack(GiveBack),
-    /// Go to another place; what was handed out is forgotten
+    /// Move a subscription to another position, discarding its outstanding deliveries
     #[command(after_help = "Examples:\n  coracle topic subscription seek orders.paid mailer first\n  \
                             coracle topic subscription seek orders.paid mailer 2026-11-22T05:40:11Z")]
     Seek {
+        /// Name of the topic, or a pattern
         topic: String,
+        /// Name of the subscription
         name: String,
-        /// new, first, last, a seq, or a time
+        /// New position: new, first, last, a sequence number, or a time
         to: String,
     },
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Set {
+    /// Name of the topic, or a pattern
     topic: String,
+    /// Name of the subscription
     name: String,
-    /// Where a new one begins: new, first, last, a seq, or a time
-    #[arg(long, value_name = "PLACE")]
+    /// Starting position of a new subscription: new, first, last, a sequence number, or a time
+    #[arg(long, value_name = "POSITION")]
     from: Option<String>,
-    /// One session receives at a time
+    /// Allow only one session at a time to receive
     #[arg(long)]
     exclusive: bool,
-    /// Any number receive at a time, as by default
+    /// Allow any number of concurrent receivers (the default)
     #[arg(long, conflicts_with = "exclusive")]
     shared: bool,
-    /// Only messages whose key this covers
+    /// Pattern that a message's key must match to be delivered
     #[arg(long, value_name = "PATTERN")]
     filter: Option<String>,
-    /// How long a delivery may stay unsettled [default: 30s]
+    /// Visibility timeout: how long a delivery may remain unacknowledged [default: 30s]
     #[arg(long, value_name = "DURATION")]
     visibility: Option<Span>,
-    /// So many deliveries, then the message is dead [default: 5]
+    /// Number of deliveries after which a message becomes a dead letter [default: 5]
     #[arg(long, value_name = "N")]
     max_deliveries: Option<u64>,
-    /// Topic that the dead are published to
+    /// Topic to which dead letters are published
     #[arg(long, value_name = "TOPIC")]
     dead_letter: Option<String>,
-    /// Settings that are not named get their defaults
+    /// Reset the settings that you do not specify to their defaults
     #[arg(long)]
     reset: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Receive {
+    /// Name of the topic, or a pattern
     topic: String,
+    /// Name of the subscription
     name: String,
-    /// At most so many
+    /// Maximum number of messages to receive
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     max: u32,
-    /// How long to wait for the first
+    /// How long to wait for the first message [default: do not wait]
     #[arg(long, value_name = "DURATION")]
     wait: Option<Span>,
-    /// How long the delivery is nobody else's [default: that of the subscription]
+    /// Visibility timeout: how long the messages are hidden from other receivers [default: the subscription's setting]
     #[arg(long, value_name = "DURATION")]
     visibility: Option<Span>,
-    /// What the delivery lives with; an exclusive subscription needs one
+    /// Session to attach the deliveries to; required for an exclusive subscription
     #[arg(long, value_name = "ID")]
     session: Option<SessionId>,
-    /// Acknowledge them once they are printed
+    /// Acknowledge the messages after printing them
     #[arg(long)]
     ack: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct GiveBack {
+    /// Name of the topic, or a pattern
     topic: String,
+    /// Name of the subscription
     name: String,
+    /// Receipts of the deliveries, from `receive`
     #[arg(required = true)]
     receipts: Vec<String>,
     #[command(flatten)]
@@ -188,15 +213,15 @@ async fn receive(connection: &Connection, args: Receive) -> Result<(), Failure> 
     }
     let received = receive.await?;
     if let Some(gap) = received.gap {
-        say!("coracle: messages after {} up to {} are no longer kept", gap.from, gap.to);
+        say!("coracle: messages after {} up to {} are no longer retained", gap.from, gap.to);
     }
     if received.items.is_empty() {
-        say!("coracle: nothing to be had");
+        say!("coracle: no message is available");
         return Err(Failure::Exit(WAIT_RAN_OUT));
     }
     let output = connection.output();
     if output.format() == Format::Raw {
-        // The bytes as they were published; receipts are for those who ask for JSON.
+        // Print only the bodies, as they were published. The other formats include the receipts.
         output::messages(received.items.iter().map(|it| &*it.message.value.bytes), args.max)?;
     } else {
         output.list(&received.items, &["RECEIPT", "TOPIC", "SEQ", "TRIES", "VALUE"], |delivery| {

@@ -1,4 +1,5 @@
-//! `topic`: publish, follow, look after topics. Durable subscriptions are in `subscription.rs`.
+//! The `topic` command, which publishes and streams messages, and manages topics. Durable subscriptions are in the
+//! `subscription` submodule.
 
 use std::io::Write;
 
@@ -20,62 +21,69 @@ use crate::which::Beginning;
 pub enum Topic {
     /// Publish a message
     #[command(after_help = "Examples:\n  coracle topic pub orders.paid 4711\n  \
-                            coracle topic pub settings red --about color      in a table of current values\n  \
+                            coracle topic pub settings red --about color      publish with the message key color\n  \
                             coracle topic pub orders.paid < order.json --content-type application/json")]
     Pub(Publish),
-    /// Follow messages
+    /// Stream the messages of a topic or pattern
     #[command(
         after_help = "Examples:\n  coracle topic sub orders.paid\n  coracle topic sub 'orders.*' --from first\n  \
-                            coracle topic sub orders.paid --after 41 -o ndjson\n  coracle topic sub orders.paid -o raw      only the bodies"
+                            coracle topic sub orders.paid --after 41 -o ndjson\n  coracle topic sub orders.paid -o raw      print only the bodies"
     )]
     Sub(Sub),
     /// List topics, and patterns that have subscriptions
     #[command(after_help = "Example:\n  coracle topic ls orders.")]
     Ls(Beginning),
-    /// What a topic keeps
+    /// Show a topic's message counts and retention limits
     #[command(after_help = "Example:\n  coracle topic show orders.paid")]
-    Show { topic: String },
-    /// Show what a topic keeps, or change it; bounds that are not named stay
+    Show {
+        /// Name of the topic
+        topic: String,
+    },
+    /// Show or change a topic's retention limits; limits that you do not specify are kept
     #[command(
         after_help = "Examples:\n  coracle topic config orders.paid --max-age 1h --max-messages 10000\n  \
-                            coracle topic config settings --max-per-key 1      a table of current values"
+                            coracle topic config settings --max-per-key 1      keep only the latest message for each key"
     )]
     Config(Config),
-    /// Forget a topic: messages, bounds, subscriptions
+    /// Delete a topic, including its messages, limits and subscriptions
     #[command(after_help = "Example:\n  coracle topic delete orders.paid")]
-    Delete { topic: String },
-    /// Durable subscriptions: each message once, until it is acknowledged
+    Delete {
+        /// Name of the topic
+        topic: String,
+    },
+    /// Manage and receive from durable subscriptions, which redeliver each message until it is acknowledged
     #[command(subcommand)]
     Subscription(Subscription),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Publish {
+    /// Name of the topic
     topic: String,
     #[command(flatten)]
     pub value: ValueArg,
-    /// What the message is about
+    /// Message key, used by --max-per-key retention and by subscription filters
     #[arg(long, value_name = "KEY")]
     about: Option<String>,
-    /// Gone after this
+    /// Time after which the message is deleted
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Span>,
-    /// Only if this is the last seq of the topic; 0: only if nobody has published since it is there
+    /// Expected last sequence number: publish only if it matches. 0 means that nothing has been published to the topic
     #[arg(long, value_name = "SEQ")]
     expect_last_seq: Option<u64>,
-    /// Something that travels with the message
+    /// Header to attach to the message; can be repeated
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Sub {
-    /// A topic, or a pattern: `*` stands for one token, `>` for the rest
+    /// Topic name, or a pattern in which `*` matches one dot-separated part and `>` matches the rest
     topic: String,
-    /// new, first, last, or a time
-    #[arg(long, value_name = "PLACE", default_value = "new", conflicts_with = "after")]
+    /// Where to start: new, first, last, or a time
+    #[arg(long, value_name = "START", default_value = "new", conflicts_with = "after")]
     from: Place,
-    /// Behind this position: a seq of a topic, a revision of a pattern
+    /// Position after which to start: a sequence number for a topic, or a revision for a pattern
     #[arg(long, value_name = "POSITION")]
     after: Option<u64>,
 }
@@ -97,7 +105,8 @@ impl std::str::FromStr for Place {
             "first" => Self::First,
             "last" => Self::Last,
             _ => Self::Time(
-                text.parse().map_err(|_| "new, first, last, or a time such as 2026-11-22T05:40:11Z")?,
+                text.parse()
+                    .map_err(|_| "expected new, first, last, or a time such as 2026-11-22T05:40:11Z")?,
             ),
         })
     }
@@ -105,25 +114,28 @@ impl std::str::FromStr for Place {
 
 #[derive(Debug, clap::Args)]
 pub struct Config {
+    /// Name of the topic
     topic: String,
-    /// 24h; 0 is no bound, here and below
+    /// Maximum age of retained messages, 24h unless configured; 0 means no limit
     #[arg(long, value_name = "DURATION")]
     max_age: Option<Span>,
-    /// 64 MiB: bodies, keys and headers, and 256 bytes a message
+    /// Maximum total size of bodies, keys and headers, plus 256 bytes per message, 64MiB unless configured; 0 means
+    /// no limit
     #[arg(long, value_name = "SIZE")]
     max_bytes: Option<ByteSize>,
+    /// Maximum number of retained messages; 0 means no limit
     #[arg(long, value_name = "N")]
     max_messages: Option<u64>,
-    /// Newest messages of each key
+    /// Number of newest messages to retain for each key; 0 means no limit
     #[arg(long, value_name = "N")]
     max_per_key: Option<u64>,
-    /// A full topic refuses new messages
+    /// Reject new messages when the topic is full
     #[arg(long)]
     reject: bool,
-    /// In a full topic the oldest make room, as by default
+    /// Drop the oldest messages when the topic is full (the default)
     #[arg(long, conflicts_with = "reject")]
     drop_oldest: bool,
-    /// Settings that are not named get their defaults
+    /// Reset the settings that you do not specify to their defaults
     #[arg(long)]
     reset: bool,
 }
@@ -211,7 +223,7 @@ fn begin(subscribe: Subscribe, args: &Sub) -> Messages {
     }
 }
 
-/// Print messages until we are interrupted.
+/// Prints messages until the stream ends or the process is interrupted.
 async fn print(connection: &Connection, mut updates: Messages) -> Result<(), Failure> {
     let format = connection.output().format();
     while let Some(update) = updates.next().await {
@@ -225,14 +237,18 @@ async fn print(connection: &Connection, mut updates: Messages) -> Result<(), Fai
             }
             MessageUpdate::Gap { from, to } if from > to => {
                 say!(
-                    "coracle: the cluster was restored or made anew, and has nothing after {to} up to {from}"
+                    "coracle: the cluster was restored or recreated, and has no messages after {to} up to {from}"
                 );
             }
             MessageUpdate::Gap { from, to } => {
-                say!("coracle: messages after {from} up to {to} are no longer kept; the oldest kept follow");
+                say!(
+                    "coracle: messages after {from} up to {to} are no longer retained; continuing with the oldest retained message"
+                );
             }
-            MessageUpdate::Lagged => say!("coracle: too slow, continuing"),
-            MessageUpdate::Bye { .. } => say!("coracle: the node said goodbye, continuing elsewhere"),
+            MessageUpdate::Lagged => say!("coracle: this client is reading the stream too slowly; resuming"),
+            MessageUpdate::Bye { .. } => {
+                say!("coracle: the node closed the stream; resuming on another node")
+            }
             MessageUpdate::Reconnecting { detail } => say!("coracle: reconnecting: {detail}"),
             _ => {}
         }
@@ -240,7 +256,7 @@ async fn print(connection: &Connection, mut updates: Messages) -> Result<(), Fai
     Ok(())
 }
 
-/// One message, in the form asked for.
+/// Writes one message in `format`.
 pub fn write(out: &mut impl Write, format: Format, message: &TopicMessage) -> Result<(), Failure> {
     match format {
         Format::Json | Format::Ndjson => output::line(out, message)?,

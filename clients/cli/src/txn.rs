@@ -1,4 +1,4 @@
-//! `txn`: a transaction from a file or from standard input.
+//! The `txn` command, which reads a transaction from a file or standard input and runs it.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use crate::connection::Connection;
 use crate::exit::{Failure, REFUSED};
 use crate::input;
 
-/// Compares, then one of two lists of operations, all in one step
+/// Run a transaction: check conditions, then apply one of two lists of operations atomically
 #[derive(Debug, clap::Args)]
 #[command(after_help = r#"Example:
   coracle txn <<'END'
@@ -17,9 +17,9 @@ use crate::input;
    "else": [{"op":"get","key":"stock/7"}]}
   END
 
-The exit code is 4 if a compare did not hold; the results are those of "else" then."#)]
+If a condition is false, the "else" operations are applied, and the exit code is 4."#)]
 pub struct Txn {
-    /// The transaction as JSON; standard input if absent or `-`
+    /// File that contains the transaction as JSON; reads standard input if omitted or `-`
     file: Option<PathBuf>,
 }
 

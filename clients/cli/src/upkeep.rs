@@ -1,4 +1,4 @@
-//! `compact` and `hash`: forget history, compare replicas.
+//! The `compact` command, which discards old history, and the `hash` command, which is used to compare replicas.
 
 use crate::connection::Connection;
 use crate::exit::Failure;
@@ -6,10 +6,10 @@ use crate::exit::Failure;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  coracle compact --keep 10000\n  coracle compact --revision 812")]
 pub struct Compact {
-    /// Forget the history up to this revision
+    /// Revision up to which the history is discarded
     #[arg(long, value_name = "REVISION", required_unless_present = "keep", conflicts_with = "keep")]
     revision: Option<u64>,
-    /// Forget all but the last so many revisions
+    /// Number of most recent revisions to keep
     #[arg(long, value_name = "N")]
     keep: Option<u64>,
 }

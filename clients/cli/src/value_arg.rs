@@ -1,4 +1,4 @@
-//! A value on the command line: as it stands there, in a file, or on standard input.
+//! Defines the arguments that supply a value: literally, from a file, or from standard input.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -11,19 +11,19 @@ use crate::input;
 
 #[derive(Debug, clap::Args)]
 pub struct ValueArg {
-    /// The value; standard input if absent or `-`. Behind `--` any text is taken as it stands
+    /// Value to send; reads standard input if omitted or `-`. After `--`, any text is taken literally
     #[arg(id = "content", value_name = "VALUE")]
     value: Option<OsString>,
-    /// The content of this file
+    /// File to read the value from
     #[arg(long, short, value_name = "FILE", conflicts_with = "content")]
     pub file: Option<PathBuf>,
-    /// What it is [default: text if it is UTF-8, else bytes]
+    /// Content type of the value [default: text if the value is UTF-8, otherwise binary]
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
 }
 
 impl ValueArg {
-    /// The value, all of it.
+    /// Reads the whole value into memory.
     pub fn read(self) -> Result<Value, Failure> {
         let bytes = match (self.value, self.file) {
             (Some(value), _) => into_bytes(value),
@@ -32,7 +32,7 @@ impl ValueArg {
                 let bytes = input::read(input::STANDARD)?;
                 if bytes.is_empty() {
                     say!(
-                        "coracle: warning: no value was given and standard input is empty, so the value is empty. Write '' for that, and -- before a value that looks like an option"
+                        "coracle: warning: no value was given and standard input is empty, so the value is empty. Pass '' for an empty value, and put -- before a value that looks like an option"
                     );
                 }
                 bytes
@@ -45,7 +45,8 @@ impl ValueArg {
     }
 }
 
-/// `NAME=VALUE`, as something that travels with a message.
+/// Splits a `--header NAME=VALUE` argument.
 pub fn header(text: &str) -> Result<(&str, &str), Failure> {
-    text.split_once('=').ok_or_else(|| Failure::Usage(format!("--header is NAME=VALUE actual={text:?}")))
+    text.split_once('=')
+        .ok_or_else(|| Failure::Usage(format!("--header must have the form NAME=VALUE actual={text:?}")))
 }

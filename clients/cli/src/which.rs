@@ -1,27 +1,27 @@
-//! Which objects a command is about: one by its name, or many by the beginning of theirs.
+//! Defines the arguments that select objects, either one by name or several by prefix.
 
 use std::ffi::OsString;
 
 use crate::bytes_arg::bytes;
 use crate::exit::Failure;
 
-// What lists take. A doc comment would become the help of their commands.
+// The prefix argument of list commands. A doc comment here would become the help text of those commands.
 #[derive(Debug, clap::Args)]
 pub struct Beginning {
-    /// Only names that begin with this
+    /// Prefix of the names to list [default: all]
     #[arg(value_name = "PREFIX")]
     pub word: Option<OsString>,
-    /// The same as an option
+    /// Prefix of the names to list; the same as the PREFIX argument
     #[arg(long, value_name = "PREFIX", num_args = 0..=1, default_missing_value = "")]
     pub prefix: Option<OsString>,
 }
 
 impl Beginning {
-    /// `P`, `--prefix P` and `P --prefix` say the same.
+    /// Returns the prefix. `P`, `--prefix P` and `P --prefix` are equivalent. Fails if two prefixes are given.
     pub fn bytes(&self) -> Result<&[u8], Failure> {
         match [&self.word, &self.prefix].map(|given| given.as_deref().map(bytes).unwrap_or_default()) {
             [given, b""] | [b"", given] => Ok(given),
-            _ => Err(Failure::Usage("give one prefix, not two".into())),
+            _ => Err(Failure::Usage("two prefixes were given: specify only one".into())),
         }
     }
 
@@ -33,8 +33,9 @@ impl Beginning {
 #[derive(Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("which").required(true).args(["name", "prefix"])))]
 pub struct Which {
+    /// Name of the object to delete
     pub name: Option<String>,
-    /// All whose names start with this
+    /// Prefix of the names to delete
     #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub prefix: Option<String>,
 }

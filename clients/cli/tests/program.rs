@@ -1,4 +1,4 @@
-//! The program as a script sees it: what it prints where, and how it ends.
+//! Tests the binary as a script uses it: what it prints to which stream, and its exit codes.
 
 #[path = "../build/commit.rs"]
 mod commit;
@@ -7,7 +7,7 @@ mod document;
 
 use std::process::{Command, Output};
 
-/// Nobody listens on the discard port of loopback.
+/// The discard port on loopback, where nothing listens.
 const NOBODY: &str = "http://127.0.0.1:9";
 
 fn coracle(arguments: &[&str]) -> Output {
@@ -37,7 +37,7 @@ fn usage_errors_end_with_2_and_say_so_on_stderr() {
     }
 }
 
-/// A URL without it and the name before it would be that of a member of the cluster.
+/// URL normalization would remove `..` and the segment before it, which turns this into removing a cluster member.
 #[test]
 fn a_name_that_urls_lose_is_never_sent() {
     let output = coracle(&["group", "rm", "..", "3"]);
@@ -85,7 +85,7 @@ fn the_settings_show_where_they_come_from() {
     assert!(quota.contains("1GiB") && quota.contains("flag"), "{quota}");
 }
 
-/// The commands without subcommands, each with its help.
+/// Collects the command at `path` and all its subcommands, each with its help text.
 fn commands(path: &[String], found: &mut Vec<(Vec<String>, String)>) {
     let arguments: Vec<&str> = path.iter().map(String::as_str).chain(["--help"]).collect();
     let help = String::from_utf8(coracle(&arguments).stdout).unwrap();
@@ -98,9 +98,9 @@ fn commands(path: &[String], found: &mut Vec<(Vec<String>, String)>) {
     found.push((path.to_vec(), help));
 }
 
-/// A line of a shell as words; `None` if it takes a shell.
+/// Splits an example into words. Returns `None` if it needs a shell.
 fn words(line: &str) -> Option<Vec<String>> {
-    // What follows a gap is a comment.
+    // Text after two spaces is a comment.
     let line = line.split("  ").next().unwrap();
     if line.contains(['<', '|', '$', '>', ';', '"']) {
         return None;
@@ -149,7 +149,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
         let before = tried;
         let examples =
             help.lines().map(str::trim).filter(|line| line.starts_with("coracle ") && !path.is_empty());
-        // Their examples take a shell or files, or would reach out if they were run by mistake.
+        // The examples of these commands need a shell or files, or would open connections if they were run by mistake.
         let own = match &*path.join(" ") {
             "txn" => Some(format!("coracle txn '{}'", txn.display())),
             "kv import" => Some(format!("coracle kv import '{}'", folder.path().display())),
@@ -207,7 +207,7 @@ fn every_command_can_be_completed() {
     }
 }
 
-/// It served plain HTTP to everybody, and said nothing.
+/// Regression test: with these flags, a node used to serve plain HTTP to all clients without a warning.
 #[test]
 fn a_node_takes_no_flag_that_only_seems_to_protect_it() {
     for (flag, instead) in
@@ -221,7 +221,7 @@ fn a_node_takes_no_flag_that_only_seems_to_protect_it() {
     assert!(String::from_utf8_lossy(&output.stderr).contains("add --tls-client-auth required"), "{output:?}");
 }
 
-/// The command went to whatever node ran on the machine.
+/// Regression test: with a misspelled variable, the command used to go silently to the node on this machine.
 #[test]
 fn a_misspelt_variable_of_the_connection_is_named() {
     let said = |name: &str| {

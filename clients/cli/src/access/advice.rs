@@ -13,6 +13,7 @@ use crate::exit::Failure;
 static WARNED: AtomicU64 = AtomicU64::new(0);
 const SILENT: u64 = u64::MAX;
 
+/// Warns on standard error that the access token expires soon.
 pub fn token_expires(expires: Instant) {
     let update = |last| (last != SILENT && last != expires.unix_ms()).then_some(expires.unix_ms());
     if WARNED.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update).is_ok() {
@@ -22,12 +23,13 @@ pub fn token_expires(expires: Instant) {
     }
 }
 
-/// For the command that replaces the token.
-pub(super) fn silence_expiry_warning() {
+/// Suppresses the expiry warning. Used by `token rotate`, which is about to replace the token.
+pub fn silence_expiry_warning() {
     WARNED.store(SILENT, Ordering::Relaxed);
 }
 
-/// After a list of a whole resource type was denied: the prefixes that the caller may list instead.
+/// If `result` is a denied request to list a whole resource type, returns a hint with the prefixes that the caller
+/// may list instead.
 pub async fn usable_prefixes(connection: &Connection, result: &Result<(), Failure>) -> Option<String> {
     let Err(Failure::Client(error)) = result else { return None };
     let missing = error.problem()?.extra.get("missing")?.as_str()?;

@@ -1,4 +1,5 @@
-//! Queries to every member, for what each node keeps only in its own memory: the dry run, and the last use of tokens.
+//! Queries every cluster member for data that each node keeps only in its own memory: the authentication dry run, and
+//! the last use of tokens.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::exit::Failure;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The responses of the members, and a description of each member that gave none.
+/// Sends `request` to every member. Returns the responses, and an error description for each member that gave none.
 pub async fn query<T>(
     connection: &Connection,
     request: impl AsyncFn(Auth) -> Result<T, coracle_client::Error>,
@@ -41,7 +42,7 @@ pub async fn query<T>(
     Ok((responses, unreachable))
 }
 
-/// The dry run of all members.
+/// The dry-run reports of all members, merged.
 #[derive(Default, Serialize)]
 pub struct DryRun {
     /// Whether requests are being checked.
@@ -52,7 +53,7 @@ pub struct DryRun {
 }
 
 impl DryRun {
-    /// With `since`, only the clients that were seen in that time.
+    /// Queries all members. With `since`, includes only the clients that were seen within that time.
     pub async fn collect(connection: &Connection, since: Option<Span>) -> Result<Self, Failure> {
         let (reports, unreachable) = query(connection, async |auth| auth.dry_run().await).await?;
         let now =

@@ -1,4 +1,4 @@
-//! `role`: rules and limits under a name.
+//! The `role` command, which manages roles: named sets of permission rules and limits.
 
 use std::collections::BTreeMap;
 
@@ -27,58 +27,66 @@ Rules and limits that you do not specify are kept.";
 
 #[derive(Debug, Subcommand)]
 pub enum Role {
-    /// Make a role, or change its rules and limits
+    /// Create a role, or change its rules and limits
     #[command(after_help = EXAMPLES)]
     Set(Box<Set>),
-    /// A role with its rules and limits
+    /// Show a role's rules and limits
     #[command(after_help = "Example:\n  coracle role show team-a")]
-    Show { name: String },
+    Show {
+        /// Name of the role
+        name: String,
+    },
     /// List roles
     #[command(visible_alias = "list", after_help = "Example:\n  coracle role ls")]
     Ls,
-    /// Remove a role, from all that have it
+    /// Delete a role, and remove it from all users and tokens that have it
     #[command(visible_alias = "delete", after_help = "Example:\n  coracle role rm team-a")]
-    Rm { name: String },
+    Rm {
+        /// Name of the role
+        name: String,
+    },
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Set {
+    /// Name of the role
     name: String,
-    /// A rule; all of them together take the place of those that it has
+    /// Rule to allow; can be repeated. Replaces all of the role's current rules
     #[arg(long, value_name = "RULE")]
     allow: Vec<String>,
-    /// One more rule
+    /// Rule to add to the current rules; can be repeated
     #[arg(long, value_name = "RULE")]
     add: Vec<String>,
-    /// One rule less, as `coracle role show` spells it
+    /// Rule to remove, spelled as `coracle role show` prints it; can be repeated
     #[arg(long, value_name = "RULE", conflicts_with_all = ["allow", "reset"])]
     remove: Vec<String>,
-    /// Requests a second of each holder, at each node; or none
+    /// Limit on requests per second, for each principal with this role on each node; `none` removes it
     #[arg(long, value_name = "N", value_parser = count)]
     rate: Option<Limit>,
-    /// Open streams of each holder, at each node; or none
+    /// Limit on open streams, for each principal with this role on each node; `none` removes it
     #[arg(long, value_name = "N", value_parser = count)]
     streams: Option<Limit>,
-    /// Waiting requests of each holder, at each node; or none
+    /// Limit on waiting requests, for each principal with this role on each node; `none` removes it
     #[arg(long, value_name = "N", value_parser = count)]
     waits: Option<Limit>,
-    /// Sessions of each holder; or none
+    /// Limit on sessions, for each principal with this role; `none` removes it
     #[arg(long, value_name = "N", value_parser = count)]
     sessions: Option<Limit>,
-    /// Bytes under the names that it may write; or none
+    /// Limit on the bytes stored under the names that the role may write; `none` removes it
     #[arg(long, value_name = "SIZE", value_parser = size)]
     bytes: Option<Limit>,
-    /// Keep no rule and no limit that is not named
+    /// Remove all rules and limits that this command does not specify
     #[arg(long)]
     reset: bool,
 }
 
+/// The value of a limit flag. `None` stands for `none`, which removes the limit.
 #[derive(Debug, Clone, Copy)]
 struct Limit(Option<u64>);
 
 fn count(text: &str) -> Result<Limit, String> {
     let most = (text != "none").then(|| text.parse()).transpose();
-    most.map(Limit).map_err(|_| "a whole number, or none".to_owned())
+    most.map(Limit).map_err(|_| "expected a whole number or `none`".to_owned())
 }
 
 fn size(text: &str) -> Result<Limit, String> {
@@ -117,7 +125,7 @@ pub async fn run(connection: &Connection, role: Role) -> Result<(), Failure> {
 }
 
 impl Set {
-    /// Made of what the role is, again if somebody changes it meanwhile.
+    /// Reads the role, applies the flags and writes it back. Retries if another client changes the role in between.
     async fn send(&self, auth: &Auth) -> Result<Shown, Failure> {
         if self.reset {
             return Ok(auth.set_role_v2(&self.name, &self.on(Shown::default())?, Expect::Anything).await?);
@@ -165,7 +173,7 @@ impl Set {
         if let Some(absent) = self.remove.iter().find(|rule| !allow.contains(rule)) {
             return Err(Failure::Coded(
                 NOT_FOUND,
-                format!("the role has no such rule rule={absent:?} rules={allow:?}"),
+                format!("cannot remove the rule: the role does not have it rule={absent:?} rules={allow:?}"),
             ));
         }
         allow.retain(|rule| !self.remove.contains(rule));

@@ -1,4 +1,5 @@
-//! `token`: what programs say who they are with, and a new one for an administrator who has lost its own.
+//! The `token` command, which manages the access tokens that programs authenticate with, and replaces a lost admin
+//! token.
 
 use std::collections::BTreeMap;
 use std::fs::set_permissions;
@@ -19,17 +20,17 @@ use crate::exit::Failure;
 use crate::input::STANDARD;
 use crate::proof::Proof;
 
-/// A node that runs looks for a request each second.
+/// How long `token rescue` waits by default. A running node checks for a rescue request every second.
 const RESCUE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
 pub enum Token {
-    /// Make a token, and print it: the only time that it is shown
+    /// Create a token and print its secret, which is shown only this once
     #[command(after_help = "Examples:\n  coracle token new ci --role readers --ttl 30d\n  \
                             coracle token new web-2027 --for web --save web.token\n  \
                             coracle token new laptop --own --user ann")]
     New(New),
-    /// Replace the secret of the token that this command uses; its name, roles and sessions stay
+    /// Replace the secret of the token that this command uses; its name, roles and sessions are kept
     #[command(after_help = "Examples:\n  coracle token rotate --token-file ci.token\n  \
                             coracle token rotate --overlap 0s --save new.token\n\n\
                             A token file is updated in place, unless you give --save. A token from CORACLE_TOKEN is printed.\n\
@@ -42,9 +43,12 @@ pub enum Token {
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
     },
-    /// A token, without its secret
+    /// Show a token, without its secret
     #[command(after_help = "Example:\n  coracle token show ci")]
-    Show { name: String },
+    Show {
+        /// Name of the token
+        name: String,
+    },
     /// List tokens
     #[command(visible_alias = "list", after_help = "Example:\n  coracle token ls")]
     Ls {
@@ -52,25 +56,26 @@ pub enum Token {
         #[arg(long)]
         own: bool,
     },
-    /// End a token, and the waits and streams that have come by it
+    /// Revoke a token, and end the waits and streams that use it
     #[command(visible_alias = "rm", alias = "delete", after_help = "Example:\n  coracle token revoke ci")]
     Revoke {
+        /// Name of the token
         name: String,
         /// Revoke a token that you created with `token new --own`; needs no administrator
         #[arg(long)]
         own: bool,
     },
-    /// Print a token that no cluster knows yet, for `serve --admin-token-file`
+    /// Generate a token without contacting a cluster, for `serve --admin-token-file`
     #[command(after_help = "Example:\n  (umask 077; coracle token draw > admin.token)")]
     Draw,
-    /// On a node's machine: replace the token `admin`, and close the cluster if it is open
+    /// Replace a lost `admin` token from a node's machine; also enables authentication if it is disabled
     #[command(after_help = "Example:\n  sudo coracle token rescue --data /var/lib/coracle new.token\n\n\
-                            Run it as the node's user or as root. A node that is stopped does it at its next start.")]
+                            Run it as the node's user or as root. If the node is stopped, the token is replaced when it next starts.")]
     Rescue {
-        /// A new file for the token, or - for standard output
+        /// New file to write the token to, or - for standard output
         #[arg(default_value = "admin.token")]
         file: PathBuf,
-        /// The data directory of the node
+        /// Data directory of the node
         #[arg(long, env = "CORACLE_DATA", default_value = "./coracle-data", value_name = "DIR")]
         data: PathBuf,
     },
@@ -78,26 +83,27 @@ pub enum Token {
 
 #[derive(Debug, clap::Args)]
 pub struct New {
+    /// Name of the token
     name: String,
-    /// A role of its own; repeat it for more
+    /// Role to give the token; can be repeated
     #[arg(long = "role", value_name = "ROLE", required_unless_present_any = ["of", "own"])]
     roles: Vec<String>,
-    /// The user whose roles, limits and sessions it has
+    /// User that the token acts as: it has that user's roles, limits and sessions
     #[arg(long = "for", value_name = "USER", conflicts_with = "roles")]
     of: Option<String>,
     /// Create the token USER.NAME for yourself; needs your password or a login, but no administrator
     #[arg(long, conflicts_with_all = ["roles", "of", "permanent", "replace"])]
     own: bool,
-    /// How long it is good [default: 90d]
+    /// Lifetime of the token [default: 90d]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Span>,
-    /// It never expires
+    /// Create a token that never expires
     #[arg(long, conflicts_with = "ttl")]
     permanent: bool,
-    /// End the token that has this name
+    /// Revoke and replace an existing token with this name
     #[arg(long)]
     replace: bool,
-    /// Write it to this new file, with mode 0600, and do not print it
+    /// New file to write the secret to, with mode 0600, instead of printing it
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
 }
@@ -105,7 +111,7 @@ pub struct New {
 pub async fn run(connection: &Connection, token: Token) -> Result<(), Failure> {
     match token {
         Token::Show { name } | Token::Revoke { name, .. } if is_misplaced(&name) => Err(Failure::Usage(
-            "this is a token, not its name: `coracle whoami` with that token and `coracle token ls` tell the name".to_owned(),
+            "expected a token's name, but got its secret; to find the name, run `coracle whoami` with that token, or `coracle token ls`".to_owned(),
         )),
         Token::New(new) => make(connection, new).await,
         Token::Show { name } => {
@@ -162,7 +168,8 @@ fn print_new(connection: &Connection, mut token: Shown, is_saved: bool) -> Resul
     bare(connection).item(&token, &[&[secret], &fields(&token)[..]].concat())
 }
 
-/// The new secret is on disk before the cluster sees it: in `FILE.new`, which then replaces the token file.
+/// Rotates the token. The new secret is written to disk before the cluster sees it. To update a token file in place,
+/// it is written to `FILE.new`, which replaces the file once the cluster has accepted it.
 async fn rotate(
     connection: &Connection,
     overlap: Option<Span>,
@@ -221,7 +228,7 @@ async fn rotate(
     print_new(connection, rotated, file.is_some())
 }
 
-/// Tokens with their latest use on any member.
+/// Returns the tokens from `list`, each with its most recent use on any member.
 async fn with_last_use(
     connection: &Connection,
     list: impl AsyncFn(Auth) -> Result<Vec<Shown>, Error>,
@@ -257,7 +264,7 @@ async fn rescue(data: &Path, file: &Path, patience: Duration) -> Result<(), Fail
     while coracle_server::is_asked(data) {
         if Instant::now() >= end {
             say!(
-                "coracle: the token is not good yet: it will be once this node runs and has a leader; its log says what it waits for. That ends whatever token is called admin by then, and closes the cluster: before you try another node, remove {}",
+                "coracle: the new token is not valid yet. It becomes valid once this node is running and has a leader; the node's log shows what it is waiting for. The node will then revoke whichever token is named admin and enable authentication, so before you try another node, remove {}",
                 data.join("ADMIN").display()
             );
             return Ok(());
@@ -265,7 +272,7 @@ async fn rescue(data: &Path, file: &Path, patience: Duration) -> Result<(), Fail
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     say!(
-        "coracle: the token is good, and the one that was called admin has ended: replace it where it is kept, as in admin.token"
+        "coracle: the new token is valid, and the previous admin token is revoked. Update its stored copies, such as admin.token"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `user`: people and programs that have a password or a certificate.
+//! The `user` command, which manages users: people and programs that authenticate with a password or a certificate.
 
 use std::path::PathBuf;
 
@@ -15,57 +15,70 @@ use crate::proof::Proof;
 
 #[derive(Debug, Subcommand)]
 pub enum User {
-    /// Make a user; its password is asked for
+    /// Create a user; prompts for its password
     #[command(after_help = "Examples:\n  coracle user add ann --role deployers\n  \
-                            coracle user add web.example.com --role readers --no-password      for a certificate")]
+                            coracle user add web.example.com --role readers --no-password      authenticates with a certificate")]
     Add {
+        /// Name of the user
         name: String,
-        /// A role; repeat it for more
+        /// Role to give the user; can be repeated
         #[arg(long = "role", value_name = "ROLE")]
         roles: Vec<String>,
         #[command(flatten)]
         password: NewPassword,
     },
-    /// Give a user these roles, in the place of those that it has
+    /// Replace a user's roles
     #[command(after_help = "Example:\n  coracle user set ann --role deployers --role readers")]
     Set {
+        /// Name of the user
         name: String,
-        /// A role; repeat it for more
+        /// Role to give the user; can be repeated
         #[arg(long = "role", value_name = "ROLE", required_unless_present = "no_roles")]
         roles: Vec<String>,
-        /// Take all away
+        /// Remove all roles from the user
         #[arg(long, conflicts_with = "roles")]
         no_roles: bool,
     },
     /// Change a password, which ends the user's logins and the tokens that it created for itself
-    #[command(after_help = "Examples:\n  coracle user password --user ann       one's own\n  \
-                            coracle user password bob              another's, as an administrator")]
+    #[command(
+        after_help = "Examples:\n  coracle user password --user ann       change your own password\n  \
+                            coracle user password bob              change another user's, as an administrator"
+    )]
     Password {
-        /// Whose [default: that of --user]
+        /// User whose password to change [default: the user in --user]
         name: Option<String>,
         #[command(flatten)]
         password: NewPassword,
     },
-    /// A user with its roles
+    /// Show a user and its roles
     #[command(after_help = "Example:\n  coracle user show ann")]
-    Show { name: String },
+    Show {
+        /// Name of the user
+        name: String,
+    },
     /// List a user's logins
     #[command(after_help = "Example:\n  coracle user logins ann")]
-    Logins { name: String },
+    Logins {
+        /// Name of the user
+        name: String,
+    },
     /// List users
     #[command(visible_alias = "list", after_help = "Example:\n  coracle user ls")]
     Ls,
-    /// Remove a user, with its tokens
+    /// Delete a user and its tokens
     #[command(visible_alias = "delete", after_help = "Example:\n  coracle user rm ann")]
-    Rm { name: String },
+    Rm {
+        /// Name of the user
+        name: String,
+    },
 }
 
 #[derive(Debug, clap::Args)]
 pub struct NewPassword {
-    /// File with the password to set; - is a line of standard input
+    /// File that contains the new password; - reads a line from standard input
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<PathBuf>,
-    /// None: only certificates and tokens speak for the user
+    /// Set no password; the user can then authenticate only with a certificate or token
     #[arg(long, conflicts_with = "new_password_file")]
     no_password: bool,
 }
@@ -97,8 +110,11 @@ pub async fn run(connection: &Connection, user: User) -> Result<(), Failure> {
         User::Password { name, password } => {
             let own = if let Proof::User { name, .. } = &connection.proof { Some(name) } else { None };
             let name = name.as_ref().or(own);
-            let name =
-                name.ok_or_else(|| Failure::Usage("say whose: NAME, or --user NAME for your own".into()))?;
+            let name = name.ok_or_else(|| {
+                Failure::Usage(
+                    "no user given: specify NAME, or --user NAME to change your own password".into(),
+                )
+            })?;
             let new = password.of(name, connection)?;
             if Some(name) == own && !password.no_password {
                 auth.change_password(name, &own_password(connection)?.1, &new).await?

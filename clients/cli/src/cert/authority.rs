@@ -1,7 +1,7 @@
-//! The two authorities in a directory, and what they sign. Keys are ECDSA on P-256, which every client reads.
+//! Creates the node CA and the client CA in a directory, and issues and revokes certificates with them.
 //!
-//! The name of an authority follows from its key, so the key is all that signing needs, and no two have the same name.
-//! Authorities made by other programs are not used.
+//! Keys are ECDSA on P-256, which every client supports. A CA's name is derived from its key, so signing needs only
+//! the key, and no two CAs have the same name. CAs that other programs created are rejected.
 
 use std::fmt::Write as _;
 use std::fs::{DirBuilder, File};
@@ -24,10 +24,10 @@ use super::issued;
 use crate::exit::Failure;
 
 const DAY: u64 = 24 * 3600;
-/// All is valid from so long ago, for clocks that are behind.
+/// Certificates and revocation lists are backdated by this many seconds, to tolerate clocks that are behind.
 const EARLY: u64 = 3600;
 
-/// Whom an authority signs.
+/// Which of the two CAs: the one that signs node certificates, or the one that signs client certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 pub enum Side {
     #[serde(rename = "node")]
@@ -39,7 +39,7 @@ pub enum Side {
 impl Side {
     pub const BOTH: [Self; 2] = [Self::Nodes, Self::Clients];
 
-    /// Of its files.
+    /// The base name of the CA's files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Nodes => "nodes-ca",
@@ -47,7 +47,7 @@ impl Side {
         }
     }
 
-    /// Key, certificate and revocation list.
+    /// The paths of the CA's key, certificate and revocation list, in that order.
     pub fn files(self, dir: &Path) -> [PathBuf; 3] {
         ["key", "pem", "crl"].map(|ending| dir.join(format!("{}.{ending}", self.name())))
     }
@@ -72,7 +72,7 @@ pub fn now() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
-/// The type of a time is of a crate that only rcgen needs.
+/// Converts Unix seconds to rcgen's time type. This is a macro because naming that type would need another dependency.
 macro_rules! at {
     ($seconds:expr) => {
         date_time_ymd(1970, 1, 1) + Duration::from_secs($seconds)
@@ -86,10 +86,10 @@ fn params(name: &str, until: u64) -> CertificateParams {
     params
 }
 
-/// Make both, each with an empty revocation list; answers the files.
+/// Creates both CAs, each with an empty revocation list. Returns the paths of their files.
 pub fn create(dir: &Path, days: u32) -> Result<Vec<PathBuf>, Failure> {
     let all = Side::BOTH.map(|side| side.files(dir)).concat();
-    file::vacant(&all, "a new authority needs another --dir")?;
+    file::vacant(&all, "use another --dir for new CAs")?;
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| failed(dir, error))?;
     issued::create(dir)?;
     for side in Side::BOTH {
@@ -107,7 +107,7 @@ pub fn identify(dir: &Path, certificate: &Path) -> Result<(Side, Vec<u8>), Failu
     let shown = certificates(certificate, Role::Client)?;
     let facts = Facts::of(&shown[0]).filter(|facts| !facts.is_authority());
     let facts = facts.ok_or_else(|| {
-        failed(certificate, "an authority is not revoked, but taken out of the nodes' files")
+        failed(certificate, "a CA cannot be revoked: remove it from the nodes' CA files instead")
     })?;
     for side in Side::BOTH {
         let [_, own, _] = side.files(dir);
@@ -116,10 +116,10 @@ pub fn identify(dir: &Path, certificate: &Path) -> Result<(Side, Vec<u8>), Failu
             return Ok((side, facts.serial.to_vec()));
         }
     }
-    Err(failed(certificate, format_args!("no authority in {} has signed it", dir.display())))
+    Err(failed(certificate, format_args!("the certificate was not signed by a CA in {}", dir.display())))
 }
 
-/// One that can sign. No other command can meanwhile.
+/// A CA that is open for signing. It holds a lock on its key file, so no other command can sign concurrently.
 pub struct Authority {
     dir: PathBuf,
     side: Side,
@@ -135,27 +135,30 @@ impl Authority {
         let locked = opened.map_err(|error| {
             failed(
                 &key_file,
-                format_args!("no authority: {error}; `coracle cert authority` makes one, --dir says where"),
+                format_args!("cannot read the CA key: {error}; create a CA with `coracle cert authority`, or specify its directory with --dir"),
             )
         })?;
         // Some file systems have no locks.
         let _ = locked.lock();
-        let key =
-            KeyPair::from_pem(&text).map_err(|error| failed(&key_file, format_args!("no key: {error}")))?;
+        let key = KeyPair::from_pem(&text)
+            .map_err(|error| failed(&key_file, format_args!("invalid CA key: {error}")))?;
         let (name, all) = (side.common_name(&key), certificates(&own, Role::Client)?);
         let facts = Facts::of(&all[0]).filter(|facts| all.len() == 1 && facts.common_name() == Some(&name));
         let foreign = || {
-            failed(&own, "it is not the one certificate that `coracle cert authority` has made for its key")
+            failed(
+                &own,
+                "the file must contain only the certificate that `coracle cert authority` created for this CA key",
+            )
         };
         let until = *facts.ok_or_else(foreign)?.valid.end();
         if until <= now().as_secs() {
-            return Err(failed(&own, "the authority has expired: make a new one in another --dir"));
+            return Err(failed(&own, "the CA has expired: create a new one in another --dir"));
         }
         let issuer = Issuer::new(side.params(&key, until), key);
         Ok(Self { dir: dir.to_owned(), side, issuer, until, _locked: locked })
     }
 
-    /// Write NAME.key and NAME.pem; answers when that expires. Only a node has hosts.
+    /// Issues a certificate as `NAME.key` and `NAME.pem`, and returns its expiry time. `hosts` applies only to nodes.
     pub fn issue(&self, name: &str, hosts: &[String], days: u32, replaces: bool) -> Result<Instant, Failure> {
         check_name(name)?;
         let until = self.until.min(now().as_secs() + u64::from(days) * DAY);
@@ -172,9 +175,9 @@ impl Authority {
         }
         let files = ["key", "pem"].map(|ending| self.dir.join(format!("{name}.{ending}")));
         if !replaces {
-            file::vacant(&files, "--force replaces it")?;
+            file::vacant(&files, "use --force to overwrite it")?;
         }
-        // Its serial number follows from its key.
+        // The serial number is derived from the key.
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
         // Recorded first, so that no certificate exists that cannot be revoked.
@@ -204,7 +207,7 @@ impl Authority {
         Ok(entries.len() - known)
     }
 
-    /// Nothing writes it on a schedule, so it lasts as long as the authority.
+    /// Writes the revocation list. Nothing refreshes it periodically, so it is valid for as long as the CA.
     fn write_list(&self, entries: &[(&[u8], u64)]) -> Result<(), Failure> {
         let entry = |(serial, since): &(&[u8], u64)| RevokedCertParams {
             serial_number: SerialNumber::from_slice(serial),
@@ -225,16 +228,16 @@ impl Authority {
     }
 }
 
-/// It names files, and is a common name.
+/// Checks that `name` is usable both as a file name and as a certificate's common name.
 fn check_name(name: &str) -> Result<(), Failure> {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-+@".contains(&byte));
     if Side::BOTH.iter().any(|side| side.name().eq_ignore_ascii_case(name)) {
-        Err(Failure::Usage(format!("that is the name of an authority name={name}")))
+        Err(Failure::Usage(format!("this name is reserved for a CA; choose another name={name}")))
     } else if is_plain && name.len() <= 64 && name.starts_with(char::is_alphanumeric) {
         Ok(())
     } else {
         Err(Failure::Usage(format!(
-            "a name has up to 64 letters and digits of ASCII, and . _ - + @ behind the first name={name:?}"
+            "invalid name: use at most 64 ASCII letters, digits and . _ - + @, starting with a letter or digit name={name:?}"
         )))
     }
 }
@@ -252,15 +255,15 @@ fn host(text: &str) -> Result<SanType, Failure> {
     let wrong = |reason| Err(Failure::Usage(format!("{reason} host={text:?}")));
     match text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
         Ok(address) if address.is_unspecified() => {
-            wrong("nobody reaches a node at this address: name those of its machine")
+            wrong("clients cannot connect to a wildcard address: specify the machine's actual addresses")
         }
         Ok(address) => Ok(SanType::IpAddress(address)),
         Err(_) if is_domain(text.strip_prefix("*.").unwrap_or(text)) => {
             Ok(SanType::DnsName(text.try_into()?))
         }
-        Err(_) => {
-            wrong("a host is a name or an address, without scheme or port; several have spaces between")
-        }
+        Err(_) => wrong(
+            "invalid host: expected a host name or IP address without scheme or port; separate hosts with spaces",
+        ),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Files that appear whole, with their mode, and take the place of another only when that is wanted.
+//! Writes files atomically and with their final mode. An existing file is replaced only on request.
 
 use std::fs::Permissions;
 use std::io::{self, Write};
@@ -7,27 +7,28 @@ use std::path::{Path, PathBuf};
 
 use crate::exit::Failure;
 
-/// Who may read it.
+/// The mode of a new file: readable by its owner only, or by all users.
 #[derive(Clone, Copy)]
 pub enum Access {
     Owner = 0o600,
     All = 0o644,
 }
 
-/// Asked of all files before the first is written.
+/// Fails, with `advice` in the message, if one of `files` exists. Call it for all files before writing the first.
 pub fn vacant<'a>(files: impl IntoIterator<Item = &'a PathBuf>, advice: &str) -> Result<(), Failure> {
     match files.into_iter().find(|file| file.symlink_metadata().is_ok()) {
-        Some(file) => Err(Failure::Other(format!("{} is there already: {advice}", file.display()))),
+        Some(file) => Err(Failure::Other(format!("{} already exists: {advice}", file.display()))),
         None => Ok(()),
     }
 }
 
+/// Writes `text` to a temporary file, syncs it and renames it to `path`.
 pub fn write(path: &Path, text: &str, access: Access, replaces: bool) -> Result<(), Failure> {
     let write = || -> io::Result<()> {
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let mut draft = tempfile::Builder::new();
         let draft = draft.prefix(".coracle-").permissions(Permissions::from_mode(access as u32));
-        // Its own words name a file that nobody has asked for.
+        // Keep only the error kind: the message would name the temporary file, which would confuse the user.
         let mut file = draft.tempfile_in(dir).map_err(|error| error.kind())?;
         file.write_all(text.as_bytes())?;
         file.as_file().sync_all()?;

@@ -1,8 +1,8 @@
 //! The record of issued certificates: a copy of each one in `DIR/issued`, so that it can be revoked after its file was
 //! replaced or given away.
 //!
-//! Version 0.1.1 kept no record. Certificates that are still in `DIR` itself therefore count too, and are copied into the
-//! record before any of them is replaced.
+//! Version 0.1.1 kept no record. Certificates that are still in `DIR` itself therefore count too, and are copied into
+//! the record before any of them is replaced.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -18,7 +18,7 @@ use super::file::{self, Access, failed};
 use crate::exit::Failure;
 
 const FOLDER: &str = "issued";
-/// Present in a record that is as old as its CAs.
+/// A marker file. It exists if the record was created together with the CAs, and so lists all their certificates.
 const COMPLETE: &str = ".complete";
 
 /// A certificate that one of the two CAs has signed.
@@ -76,7 +76,7 @@ pub fn list(dir: &Path) -> Result<Vec<Issued>, Failure> {
     if sides.is_empty() {
         return Err(failed(
             dir,
-            "no CA in this directory; `coracle cert authority` creates one, --dir says where",
+            "no CA in this directory; create one with `coracle cert authority`, or specify its directory with --dir",
         ));
     }
     let mut all = Vec::new();

@@ -1,4 +1,5 @@
-//! The calls of etcd's JSON API that an import makes, to etcd and to Coracle alike. Each bears being repeated.
+//! A client for the part of etcd's JSON gateway API that an import uses. It talks to both etcd and Coracle, and every
+//! request is safe to retry.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -10,14 +11,14 @@ use serde_json::json;
 use super::wire::{Answer, base64};
 use crate::exit::{Failure, REFUSED, code_of};
 
-/// Pages are asked for by their number of keys: the first is small, and they grow until they are about so large.
+/// The target size of a page. Pages are requested by key count, which starts small and grows until it reaches this.
 const PAGE_BYTES: usize = 4 << 20;
 const PAGE_KEYS: std::ops::RangeInclusive<usize> = 4..=4096;
 
-/// In seconds: a shorter lease is granted for so long.
+/// The minimum lease TTL in seconds. A shorter lease is granted with this TTL.
 const SHORTEST_TTL: i64 = 2;
 
-/// The client's advice is about Coracle: what it is where etcd is asked.
+/// Replacements that adapt the client library's error hints, which are about Coracle, to a connection to etcd.
 const ADVICE: [(&str, &str); 6] = [
     ("start a node with `coracle serve`", "start etcd"),
     ("add the port, 7070", "add the port, 2379"),
@@ -35,14 +36,14 @@ pub struct Gateway {
     token: Mutex<Option<String>>,
 }
 
-/// The keys under a prefix, page by page, all of one revision.
+/// Reads the keys under a prefix page by page, all at the same revision.
 pub struct Pages<'a> {
     gateway: &'a Gateway,
-    /// Where the next begins, if there is one.
+    /// The first key of the next page. `None` after the last page.
     start: Option<Vec<u8>>,
     end: Vec<u8>,
     limit: usize,
-    /// These two are known after the first.
+    /// This field and `count` are set by the first page.
     pub revision: i64,
     pub count: i64,
 }
@@ -57,20 +58,20 @@ impl Gateway {
     }
 
     pub fn pages(&self, prefix: &[u8]) -> Pages<'_> {
-        // One zero is the first key that there can be, and as an end it means none.
+        // A single zero byte is the smallest possible key. As a range end, it means that there is no upper bound.
         let start = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };
         let last = prefix.iter().rposition(|byte| *byte < 0xff);
         let end = last.map_or(vec![0], |last| [&prefix[..last], &[prefix[last] + 1]].concat());
         Pages { gateway: self, start: Some(start), end, limit: *PAGE_KEYS.start(), revision: 0, count: 0 }
     }
 
-    /// The newest. It is asked with a key under the prefix, which is all that a user may be allowed to read.
+    /// Returns the current revision. The request uses a key under `prefix`, since the user may have no other access.
     pub async fn revision(&self, prefix: &[u8]) -> Result<i64, Failure> {
         let asked = json!({"key": base64(&[prefix, &[0]].concat()), "count_only": true});
         Ok(self.ask("/v3/kv/range", asked.to_string()).await?.header.revision)
     }
 
-    /// As far as it tells. Only one that has users refuses to list them.
+    /// Whether the server is known to have users. A denied request counts, since only a server with users denies it.
     pub async fn has_users(&self) -> bool {
         const PATH: &str = "/v3/auth/user/list";
         match self.send(PATH, "{}".into()).await {
@@ -83,26 +84,27 @@ impl Gateway {
         Ok(self.ask("/v3/lease/leases", "{}".into()).await?.leases.iter().map(|lease| lease.id).collect())
     }
 
-    /// The seconds that a lease was granted for, if it is there.
+    /// Returns the TTL in seconds that a lease was granted with, or `None` if the lease does not exist.
     pub async fn ttl(&self, lease: i64) -> Result<Option<i64>, Failure> {
         let answer = self.ask("/v3/lease/timetolive", format!(r#"{{"ID":"{lease}"}}"#)).await?;
         Ok(Some(answer.granted_ttl).filter(|ttl| *ttl > 0))
     }
 
-    /// Refuse a lease that is here with another TTL: keys on it would go sooner or later than their owner counts on.
+    /// Fails if the lease exists with a different TTL, because its keys would expire sooner or later than their owner
+    /// expects.
     pub async fn check_ttl(&self, lease: i64, ttl: i64) -> Result<(), Failure> {
         match self.ttl(lease).await? {
             Some(here) if here.max(SHORTEST_TTL) != ttl.max(SHORTEST_TTL) => Err(Failure::Coded(
                 REFUSED,
                 format!(
-                    "a lease is here with another TTL; `coracle session rm {lease:016x}` ends it, with its keys: here={here}s source={ttl}s"
+                    "a lease already exists with a different TTL; `coracle session rm {lease:016x}` deletes it and its keys: here={here}s source={ttl}s"
                 ),
             )),
             _ => Ok(()),
         }
     }
 
-    /// Whether it is new; if not, it has been renewed.
+    /// Grants a lease, or renews it if it exists with the same TTL. Returns whether it is new.
     pub async fn grant(&self, lease: i64, ttl: i64) -> Result<bool, Failure> {
         match self.send("/v3/lease/grant", format!(r#"{{"ID":"{lease}","TTL":"{ttl}"}}"#)).await {
             Ok(_) => Ok(true),
@@ -129,7 +131,8 @@ impl Gateway {
     }
 
     fn parse(&self, path: &str, body: &[u8]) -> Result<Answer, Failure> {
-        let unexpected = |error| self.failure(&Error::Protocol(format!("not that of etcd: {error}")), path);
+        let unexpected =
+            |error| self.failure(&Error::Protocol(format!("not an etcd response: {error}")), path);
         serde_json::from_slice(body).map_err(unexpected)
     }
 
@@ -137,7 +140,7 @@ impl Gateway {
         self.send(path, json).await.map_err(|error| self.failure(&error, path))
     }
 
-    /// A user signs in when etcd asks for it: at the first call, and when the token has run out.
+    /// Sends a request, and authenticates if etcd requires it: on the first request, and after the token expires.
     async fn send(&self, path: &str, json: String) -> Result<Vec<u8>, Error> {
         let Some((name, password)) = &self.user else {
             return self.client.ask_as_of_etcd(path, json.into(), None).await.map(Vec::from);
@@ -156,26 +159,27 @@ impl Gateway {
         self.client.ask_as_of_etcd(path, json.into(), Some(&answer.token)).await.map(Vec::from)
     }
 
-    /// Says who has failed at what.
+    /// Converts an error into a message that names the server (etcd or Coracle) and the failed operation.
     fn failure(&self, error: &Error, call: &str) -> Failure {
         let said = match error {
             Error::Problem(problem)
                 if problem.status == 404 && !message(problem).starts_with("etcdserver") =>
             {
                 if self.is_etcd {
-                    "it has no JSON API of v3 at this URL: import a file of `etcdctl snapshot save`".into()
+                    "there is no v3 JSON API at this URL: import a file from `etcdctl snapshot save` instead"
+                        .into()
                 } else {
-                    "this node has no API of etcd: upgrade it".into()
+                    "this node does not support the etcd API: upgrade it".into()
                 }
             }
             Error::Problem(problem) if self.is_etcd && message(problem).ends_with("user name is empty") => {
-                "it wants a user: name one with --etcd-user".into()
+                "authentication is required: specify a user with --etcd-user".into()
             }
             Error::Problem(problem) if !self.is_etcd && wants_a_token(problem) => {
-                "the cluster is closed: an import needs the token of an administrator".into()
+                "authentication is enabled: the import requires an administrator's token".into()
             }
             Error::Problem(problem) if message(problem).ends_with("has been compacted") => {
-                "the revision was compacted while it was read: run this again".into()
+                "the revision was compacted while it was being read: run the command again".into()
             }
             Error::Problem(problem) => message(problem).to_owned(),
             other if self.is_etcd => of_etcd(other),
@@ -210,7 +214,7 @@ impl Pages<'_> {
     }
 }
 
-/// An error of the client, for whoever has asked etcd with it.
+/// Formats a client error for a connection to etcd, with hints that name etcd's port and the `--etcd-*` flags.
 pub fn of_etcd(error: &Error) -> String {
     ADVICE.iter().fold(error.to_string(), |said, (ours, theirs)| said.replace(ours, theirs))
 }

@@ -1,4 +1,4 @@
-//! What an import would do: the keys of the source beside those that are here.
+//! Plans an import by comparing the source's keys with those in the destination.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +8,25 @@ use futures::{StreamExt, TryStreamExt, stream};
 use super::gateway::Gateway;
 use crate::exit::Failure;
 
-/// What a node takes in one request, as etcd does unless it is told otherwise.
+/// The maximum size of a request to a node, which is also etcd's default limit.
 pub const REQUEST_BYTES: usize = 1536 * 1024;
 
-/// Leases asked for at once.
+/// The number of concurrent lease lookups.
 const AT_ONCE: usize = 16;
 
 #[derive(Default)]
 pub struct Plan {
     /// Keys without a lease.
     pub lasting: Vec<Put>,
-    /// By the id of their lease.
+    /// Keys with a lease, by lease ID.
     pub leased: BTreeMap<i64, Leased>,
-    /// The names of those among them that would replace something else.
+    /// The planned keys that would overwrite a different value or lease.
     pub different: Vec<Vec<u8>>,
-    /// These two are not among them.
+    /// Keys that are skipped because they exceed [`REQUEST_BYTES`].
     pub too_large: Vec<Vec<u8>>,
+    /// Keys that are skipped because their lease no longer exists in the source.
     pub lease_ended: Vec<Vec<u8>>,
+    /// The number of keys under the prefix that exist only in the destination.
     pub only_here: usize,
 }
 
@@ -35,7 +37,7 @@ pub struct Leased {
 
 pub struct Put {
     pub entry: Entry,
-    /// The key by that name, if there is one.
+    /// The state of this key in the destination, if it exists there.
     pub here: Option<Here>,
 }
 
@@ -51,7 +53,7 @@ impl Put {
         self.entry.key.len() + self.entry.value.len()
     }
 
-    /// At most, in protobuf: a condition names the key again, and both have numbers and lengths.
+    /// An upper bound on the size in protobuf. The comparison repeats the key, and both parts have tags and lengths.
     pub fn request_bytes(&self) -> usize {
         self.bytes() + self.entry.key.len() + 64
     }

@@ -1,4 +1,4 @@
-//! Where an import comes from: a running etcd, or a file of it.
+//! Reads the source of an import, which is either a running etcd or an etcd database file.
 
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
@@ -17,27 +17,28 @@ use crate::exit::{Failure, code_of};
 use crate::progress::{Progress, size};
 use crate::{password, proof};
 
-/// Leases asked for at once.
+/// The number of concurrent lease lookups.
 const AT_ONCE: usize = 16;
 
-// The variables are those of etcdctl.
+// The environment variables are the same as etcdctl's.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "A running etcd")]
-#[allow(clippy::doc_markdown, reason = "it is the help")]
+#[allow(clippy::doc_markdown, reason = "the doc comments are help text")]
 pub struct Access {
-    /// Authority that signs its certificates, PEM [default: those of the system]
+    /// CA certificate for verifying etcd, in PEM format [default: system CAs]
     #[arg(long = "etcd-cacert", env = "ETCDCTL_CACERT", value_name = "FILE")]
     authority: Option<PathBuf>,
-    /// Our certificate for it, PEM
+    /// Client certificate for etcd, in PEM format
     #[arg(long = "etcd-cert", env = "ETCDCTL_CERT", value_name = "FILE")]
     certificate: Option<PathBuf>,
-    /// The private key of that certificate, PEM
+    /// Private key of --etcd-cert, in PEM format
     #[arg(long = "etcd-key", env = "ETCDCTL_KEY", value_name = "FILE")]
     private_key: Option<PathBuf>,
-    /// A user who may read the keys, whose password is asked for [env: ETCDCTL_USER]
+    /// User that may read the keys in etcd; prompts for its password [env: ETCDCTL_USER]
     #[arg(long = "etcd-user", value_name = "NAME")]
     user: Option<String>,
-    /// File with that password; - is standard input [env: the password itself in ETCDCTL_PASSWORD]
+    /// File that contains the password of --etcd-user; - reads standard input
+    /// [env: the password itself in ETCDCTL_PASSWORD]
     #[arg(long = "etcd-password-file", value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
@@ -67,12 +68,12 @@ impl Source {
             cert_file: access.certificate.clone(),
             key_file: access.private_key.clone(),
         };
-        // Like etcdctl: certificates mean TLS.
+        // As in etcdctl, certificates imply TLS.
         let scheme = if tls.ca_file.is_some() || tls.cert_file.is_some() { "https" } else { "http" };
         let whole = |url: &str| {
             if url.contains("://") { url.to_owned() } else { format!("{scheme}://{}", url.trim()) }
         };
-        // A large page takes its time, and there has to be some left for another member.
+        // A large page is slow, so an attempt gets half of the timeout. The other half is left for another member.
         let timeout: Duration = connection.timeout.map_or(TIMEOUT, Span::as_duration);
         let client = Coracle::builder()
             .endpoints(urls.split(',').filter(|url| !url.is_empty()).map(whole))
@@ -85,7 +86,7 @@ impl Source {
         Ok(Self::Running(Gateway::of_etcd(client, access.user()?)))
     }
 
-    /// The keys under a prefix in their order, with their leases; without a prefix also the leases that have no keys.
+    /// Reads the keys under `prefix` in order, with their leases. An empty prefix also includes leases without keys.
     pub async fn read(&self, prefix: &[u8]) -> Result<Contents, Failure> {
         let mut contents = match self {
             Self::Running(gateway) => ask(gateway, prefix).await?,
@@ -102,7 +103,7 @@ impl Source {
         Ok(contents)
     }
 
-    /// Its revision now, if it runs and tells it.
+    /// Returns the source's current revision, if it is a running etcd that responds.
     pub async fn revision(&self, prefix: &[u8]) -> Option<i64> {
         match self {
             Self::Running(gateway) => gateway.revision(prefix).await.ok(),
@@ -112,7 +113,7 @@ impl Source {
 }
 
 impl Access {
-    /// The name and the password. That is never an argument, which all users of the machine would see.
+    /// Returns the user name and password. The password is never an argument, where other local users could see it.
     fn user(&self) -> Result<Option<(String, String)>, Failure> {
         const INSTEAD: &str = "--etcd-password-file or ETCDCTL_PASSWORD";
         let flag = self.user.clone().filter(|user| !user.is_empty());
@@ -121,10 +122,10 @@ impl Access {
         let password = match (&self.password_file, proof::text("ETCDCTL_PASSWORD")?, user.split_once(':')) {
             (Some(file), ..) => password::read(file)?.0,
             (None, Some(password), _) => password,
-            (None, None, None) => password::ask(&format!("Password of {user} at etcd"), INSTEAD)?.0,
+            (None, None, None) => password::ask(&format!("etcd password for {user}"), INSTEAD)?.0,
             (None, None, Some(_)) if is_flag => {
                 return Err(Failure::Usage(format!(
-                    "--etcd-user takes a name alone: the password is asked for, or is in {INSTEAD}"
+                    "--etcd-user takes only a name: enter the password at the prompt, or use {INSTEAD}"
                 )));
             }
             (None, None, Some((name, password))) => return Ok(Some((name.into(), password.into()))),
@@ -137,12 +138,12 @@ fn open(path: &Path, prefix: &[u8]) -> Result<Contents, String> {
     let unreadable = |error| format!("cannot read the snapshot: {error}");
     let found = path.metadata().map_err(unreadable)?;
     if !found.is_file() {
-        return Err("a snapshot is not read from front to back: save it to a file first".into());
+        return Err("the snapshot must be a regular file, because it is not read sequentially: save it to a file first".into());
     }
     let mut file = File::open(path).map_err(unreadable)?;
-    // etcd holds this lock for as long as it may change the file under our hands.
+    // etcd holds this lock for as long as it may modify the file.
     if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
-        return Err("etcd is running on this file: name its URL, or stop it".into());
+        return Err("a running etcd is using this file: specify its URL instead, or stop it".into());
     }
     say!("reading {}", size(found.len()));
     coracle_etcd_file::read(&mut file, prefix).map_err(|error| error.to_string())

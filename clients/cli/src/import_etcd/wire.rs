@@ -1,5 +1,5 @@
-//! The answers of etcd's JSON API, as far as an import reads them: bytes are base64, numbers are strings, and what is zero
-//! or empty is left out.
+//! Defines the parts of etcd's JSON responses that an import reads. In this format, bytes are base64, numbers are
+//! strings, and zero or empty fields are omitted.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -7,7 +7,7 @@ use coracle_etcd_file::Entry;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
-/// The members of all of them. Every answer has a header, by which it is known from any other JSON.
+/// The union of the fields of all responses. The required header distinguishes a response from other JSON.
 #[derive(Deserialize)]
 pub struct Answer {
     pub header: Header,
@@ -37,7 +37,7 @@ pub struct Header {
     pub revision: i64,
 }
 
-/// Of one operation of a transaction.
+/// The response to one operation of a transaction.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct Response {

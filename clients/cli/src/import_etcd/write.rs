@@ -1,6 +1,7 @@
-//! The writes of an import. Each holds only if its key is as the plan saw it, so nothing is replaced unseen or twice.
+//! Writes the keys and leases of an import. Each write is conditional on the key's revision in the plan, so it never
+//! overwrites a concurrent change and is never applied twice.
 //!
-//! Leases come last, each right before its keys: their time runs from then on.
+//! Leases are granted last, each immediately before its keys are written, because a TTL starts at the grant.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -14,10 +15,11 @@ use crate::bytes_arg::readable;
 use crate::exit::{Failure, REFUSED};
 use crate::progress::Progress;
 
-/// Of one transaction.
+/// The maximum number of keys in one transaction.
 const KEYS: usize = 128;
-/// Transactions, and leases, under way at once. Those of leases are mostly small.
+/// The number of concurrent transactions for keys without a lease.
 const AT_ONCE: usize = 4;
+/// The number of leases that are written concurrently. Their transactions are usually small.
 const LEASES_AT_ONCE: usize = 32;
 
 #[derive(Default, Clone, Copy)]
@@ -26,7 +28,7 @@ pub struct Written {
     pub bytes: u64,
 }
 
-/// A key to write, and the revision of its last change here; 0 if it is not here.
+/// A key to write, and its expected `mod_revision` in the destination (0 if it does not exist).
 type Guarded<'a> = (&'a Put, i64);
 
 struct Writer<'a> {
@@ -34,6 +36,7 @@ struct Writer<'a> {
     done: Mutex<(Progress, Written)>,
 }
 
+/// Counts what [`write_plan`] would write.
 pub fn foreseen(plan: &Plan) -> Written {
     let all = plan.leased.values().flat_map(|leased| &leased.puts).chain(&plan.lasting);
     let add = |sum: Written, (put, _): Guarded<'_>| Written {
@@ -55,7 +58,9 @@ pub async fn all(here: &Gateway, plan: &Plan) -> Result<Written, Failure> {
     let ended = both.await;
     let (progress, written) = writer.done.into_inner().unwrap_or_else(PoisonError::into_inner);
     progress.finish();
-    ended.inspect_err(|_| say!("coracle: the import is not whole; the same command goes on with it"))?;
+    ended.inspect_err(|_| {
+        say!("coracle: the import is incomplete; run the same command again to resume it")
+    })?;
     Ok(written)
 }
 
@@ -95,7 +100,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// A transaction has not held. That is as it should be if an attempt whose answer was lost has written it.
+    /// Handles a transaction whose comparisons failed. It is not an error if the keys already have the right values: an
+    /// earlier attempt whose response was lost has written them.
     async fn confirm(&self, batch: &[Guarded<'_>]) -> Result<(), Failure> {
         let reads = list(batch, |key, _, _| format!(r#"{{"request_range":{{"key":"{key}"}}}}"#));
         let answer = self.here.ask("/v3/kv/txn", format!(r#"{{"success":[{reads}]}}"#)).await?;
@@ -112,11 +118,12 @@ impl Writer<'_> {
         let changed =
             pairs().find(|((_, seen), found)| found.as_ref().map_or(0, |found| found.mod_revision) != *seen);
         let key = readable(&changed.map_or(batch[0].0, |((put, _), _)| put).entry.key);
-        Err(Failure::Coded(REFUSED, format!("a key was changed here during the import: key={key}")))
+        Err(Failure::Coded(REFUSED, format!("a key was changed in Coracle during the import: key={key}")))
     }
 }
 
-/// `None` if it is here already. What hung on a lease that had to be granted anew has gone with it since it was seen.
+/// Returns the write for `put`, or `None` if the destination already has it. If `new_lease` had to be granted again,
+/// the keys that the plan saw on it have since expired with it.
 fn guarded(put: &Put, new_lease: Option<i64>) -> Option<Guarded<'_>> {
     match put.here.filter(|here| Some(here.lease) != new_lease) {
         Some(here) => (!here.is_same).then_some((put, here.mod_revision)),
@@ -139,7 +146,7 @@ fn batches(puts: &[Put], new_lease: Option<i64>) -> Vec<Vec<Guarded<'_>>> {
     batches
 }
 
-/// Something of each key in JSON, with commas.
+/// Formats each key of `batch` as JSON with `one`, and joins the results with commas.
 fn list(batch: &[Guarded<'_>], one: impl Fn(String, &Entry, i64) -> String) -> String {
     let each = batch.iter().map(|(put, revision)| one(base64(&put.entry.key), &put.entry, *revision));
     each.collect::<Vec<_>>().join(",")

@@ -1,8 +1,8 @@
-//! `--curl` for commands whose calls depend on the answers before: a subshell on one line.
+//! Implements `--curl` for commands whose requests depend on earlier responses, by printing a one-line shell script.
 //!
-//! The lines of a script are joined by spaces, so each command ends with `;` and there are no comments. It finds `$url`,
-//! `call` (curl with the TLS files and the token) and `header` (reads `$tmp/head`). What was typed reaches it in variables
-//! and arguments only.
+//! A script's lines are joined with spaces, so every command must end with `;`, and comments are not allowed. A script
+//! can use `$url`, `call` (curl with the TLS files and credentials) and `header` (which reads `$tmp/head`). User input
+//! reaches it only through quoted variables and arguments.
 
 use std::ffi::OsStr;
 
@@ -24,6 +24,7 @@ pub const WORK: &str = include_str!("work.sh");
 
 const HEADER: &str = r#"header() { grep -i "^$1:" "$tmp/head" | cut -d ' ' -f 2- | tr -d '\r'; };"#;
 
+/// Prints `script` as a subshell, preceded by its helper functions, `variables` and positional `arguments`.
 pub fn show(
     connection: &Connection,
     script: &str,
@@ -45,8 +46,8 @@ pub fn show(
     output::value(format!("({})\n", parts.join(" ")).as_bytes())
 }
 
-/// A word that can be pasted.
+/// Converts an argument to text for a script. Fails if it is not UTF-8.
 pub fn text(word: &OsStr) -> Result<&str, Failure> {
     word.to_str()
-        .ok_or_else(|| Failure::Usage("there is no curl command with words that are not UTF-8".into()))
+        .ok_or_else(|| Failure::Usage("there is no curl command for arguments that are not UTF-8".into()))
 }

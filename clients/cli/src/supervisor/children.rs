@@ -1,7 +1,7 @@
-//! The children of this process: who has ended, who is suspended, who has the terminal.
+//! Tracks this process's children: which have exited, which are suspended, and which has the terminal.
 //!
-//! A shell knows only our process group. So when a command is suspended we suspend that group, and the other way round.
-//! Nothing here continues a command by itself: `running` asks for that, after a look at the lease.
+//! The shell knows only the supervisor's process group. So when a command is suspended, that group is suspended too,
+//! and vice versa. This module never resumes a command by itself: `running` requests that after checking the lease.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,17 +35,17 @@ pub struct Children {
 #[derive(Default)]
 struct State {
     status: Option<ExitStatus>,
-    /// It is a command, and is suspended with us. Helpers stay awake.
+    /// Whether the child is a command, which is suspended together with the supervisor. Helper processes keep running.
     is_in_job: bool,
     terminal: Option<Terminal>,
-    /// It gets the terminal when it goes on, if we have it then.
+    /// Whether the child gets the terminal when it is resumed, provided that the supervisor has it then.
     wants_terminal: bool,
     is_suspended: bool,
 }
 
 impl Children {
     fn start_collecting(&mut self) -> io::Result<()> {
-        // What a command leaves behind becomes our child: a group with a zombie that nobody collects never looks empty.
+        // Adopt the command's orphans: a process group with an unreaped zombie would never appear empty.
         #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_child_subreaper(true);
         let mut changes = signal(SignalKind::child())?;
@@ -59,7 +59,7 @@ impl Children {
         Ok(())
     }
 
-    /// Collect all that have ended, also those that we only inherited.
+    /// Reaps all children that have exited, including adopted ones, and handles those that have stopped.
     fn collect(&mut self) {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
             let pid = Pid::from_raw(pid.as_raw_pid());
@@ -83,7 +83,7 @@ impl Children {
                 let _ = killpg(getpgrp(), signal);
             }
         } else if terminal.is_with_borrower() {
-            // Ctrl-Z. It comes back to us, in `suspend`.
+            // Ctrl-Z. Forward it to the supervisor's group, where `suspend` handles it.
             let _ = killpg(getpgrp(), SIGTSTP);
         }
     }
@@ -92,21 +92,21 @@ impl Children {
         self.known.values().filter_map(|state| state.terminal.as_ref())
     }
 
-    /// Whether we or one of our commands have the terminal.
+    /// Whether the supervisor or one of its commands has the terminal.
     fn in_foreground(&self) -> bool {
         self.terminals().any(|terminal| terminal.is_with_owner() || terminal.is_with_borrower())
     }
 
-    /// Our process group has got one of [`signals::SUSPENDING`]. Returns when we are continued.
+    /// Handles one of [`signals::SUSPENDING`] that was sent to the supervisor's group. Returns when it is resumed.
     pub fn suspend(&mut self, signal: Signal, stay_awake: bool) {
         let in_foreground = self.in_foreground();
         for state in self.known.values_mut() {
-            // It has asked for the terminal, in `stopped`, and waits.
+            // A child that requested the terminal (see `on_stopped`) is already stopped, waiting for it.
             state.is_suspended |= state.wants_terminal;
             state.wants_terminal |= state.terminal.as_mut().is_some_and(Terminal::take_back);
         }
         if signal != SIGTSTP && (in_foreground || stay_awake) {
-            // Who asked for the terminal may try again. If that was a pager in our pipeline, it has it now.
+            // Let the process that requested the terminal retry. If it is a pager in this pipeline, it now has it.
             let _ = killpg(getpgrp(), SIGCONT);
             return;
         }
@@ -118,12 +118,12 @@ impl Children {
     }
 }
 
-/// A child that leads a process group. Dropping it takes the terminal back.
+/// A child process that leads its own process group. Dropping this takes the terminal back.
 pub struct Child(Pid);
 
 impl Child {
     pub fn spawn(mut command: std::process::Command) -> io::Result<Self> {
-        // Locked until it is known, or its end could be taken for that of a stranger.
+        // Hold the lock until the child is registered, or its exit could be mistaken for that of an adopted process.
         let mut all = all();
         if !all.is_collecting {
             all.start_collecting()?;
@@ -141,12 +141,12 @@ impl Child {
         look(all().known.entry(self.0).or_default())
     }
 
-    /// How it has ended.
+    /// The exit status, or `None` while the child is running.
     pub fn status(&self) -> Option<ExitStatus> {
         self.state(|state| state.status)
     }
 
-    /// Signal the whole group, of which nobody may be left.
+    /// Signals the whole process group, which may be empty.
     pub fn signal(&self, signal: Signal) {
         let _ = killpg(self.0, signal);
     }
@@ -155,7 +155,7 @@ impl Child {
         killpg(self.0, None) == Err(nix::errno::Errno::ESRCH)
     }
 
-    /// Make it part of our job, and let it have the terminal: at once, or when it first uses it.
+    /// Adds the child to the supervisor's shell job. It gets the terminal now if `at_once`, and otherwise on first use.
     pub fn join_job(&self, at_once: bool) {
         self.state(|state| {
             state.is_in_job = true;
@@ -166,8 +166,8 @@ impl Child {
         });
     }
 
-    /// Continue it if it is suspended and `may` agrees. We are not suspended between the question and the deed.
-    /// Answers whether it runs.
+    /// Resumes the child if it is suspended and `may` returns true. Returns whether the child is running. The lock
+    /// prevents the supervisor from being suspended between that check and the resume.
     pub fn resume(&self, may: impl FnOnce() -> bool) -> bool {
         let mut all = all();
         let is_lent = all.terminals().any(Terminal::is_with_borrower);
@@ -178,7 +178,7 @@ impl Child {
         if !may() {
             return false;
         }
-        // Commands that run side by side get the terminal one after the other.
+        // Concurrent commands get the terminal one at a time.
         if state.wants_terminal && !state.terminal.as_mut().is_some_and(Terminal::lend) && is_lent {
             return false;
         }
@@ -187,7 +187,7 @@ impl Child {
         true
     }
 
-    /// Kill and collect a helper, which ends at once, so that we leave no zombie if we end next.
+    /// Kills a helper process and waits for it, which is quick, so that no zombie is left if the supervisor exits next.
     pub fn dismiss(&self) {
         self.state(|state| {
             if state.status.is_none() && kill(self.0, SIGKILL).is_ok() {

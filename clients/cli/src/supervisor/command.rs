@@ -1,4 +1,4 @@
-//! A command that is to be run, and its start.
+//! Configures and starts a supervised command.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -17,9 +17,10 @@ use crate::exit::Failure;
 
 const GRACE: Duration = Duration::from_secs(5);
 
+/// A builder for a supervised command.
 pub struct Command<'a> {
     argv: Vec<OsString>,
-    /// Its environment and outputs.
+    /// The process to spawn, with the command's environment and output streams.
     process: std::process::Command,
     input: Option<Vec<u8>>,
     rules: Rules<'a>,
@@ -43,25 +44,26 @@ impl<'a> Command<'a> {
         self
     }
 
-    /// It reads this in place of our standard input.
+    /// Gives the command `bytes` as its standard input, instead of the supervisor's.
     pub fn input(mut self, bytes: Vec<u8>) -> Self {
         self.input = Some(bytes);
         self
     }
 
-    /// It writes to this in place of our standard output and error.
+    /// Redirects the command's standard output and standard error to `file`.
     pub fn log(mut self, file: File) -> io::Result<Self> {
         self.process.stdout(file.try_clone()?).stderr(file);
         Ok(self)
     }
 
+    /// Lets the command run only for as long as `lease` is valid.
     pub fn lease(mut self, lease: Lease<'a>) -> Self {
         self.rules.lease = Some(lease);
         self.process.env(self.rules.mark.variable(), "1");
         self
     }
 
-    /// The time from SIGTERM to SIGKILL.
+    /// Sets the time between SIGTERM and SIGKILL.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.rules.grace = grace;
         self
@@ -72,7 +74,8 @@ impl<'a> Command<'a> {
     }
 
     async fn spawn(self) -> io::Result<Running<'a>> {
-        // In a pipeline others may need the terminal. Group 0 lies outside our container, and could not get it back.
+        // In a pipeline, other processes may need the terminal. Process group 0 means that the supervisor's group is
+        // outside its container, and could not get the terminal back.
         let is_interactive = self.input.is_none()
             && io::stdin().is_terminal()
             && io::stdout().is_terminal()
@@ -87,7 +90,8 @@ impl<'a> Command<'a> {
         Running::begin(child, gate, watchdog, self.rules, input.as_fd())
     }
 
-    /// Run a command that holds nothing. A signal ends the command first, and then us.
+    /// Runs a command without a lease until it exits. A stop signal terminates the command first, and then this
+    /// process.
     pub async fn run(self) -> Result<End, Failure> {
         let signals = Signals::listen();
         let mut running = self.start().await?;
@@ -112,10 +116,10 @@ impl<'a> Command<'a> {
     }
 }
 
-/// The end of a pipe from which these bytes can be read.
+/// Returns the read end of a pipe that yields `bytes`.
 fn pipe_of(bytes: Vec<u8>) -> io::Result<OwnedFd> {
     let (mut writer, reader) = tokio::net::unix::pipe::pipe()?;
-    // A command that does not read its input does not want it.
+    // Write errors are ignored: the command does not have to read its input.
     tokio::spawn(async move { writer.write_all(&bytes).await });
     reader.into_blocking_fd()
 }

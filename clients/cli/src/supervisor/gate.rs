@@ -1,7 +1,8 @@
-//! The first moments of a command: this program, which waits until all is prepared and then becomes the command.
+//! Delays the start of a command until its supervision is set up.
 //!
-//! The standard library runs no safe code between fork and exec, hence this step. Its standard input is a socket. The
-//! word to go brings the command's real input with it.
+//! The standard library cannot run safe code between fork and exec. So the child first runs this program again, as
+//! `__exec`, with a socket as its standard input. It waits for the supervisor to send the command's real standard input
+//! over that socket, and then execs the command.
 
 use std::ffi::OsString;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -20,11 +21,11 @@ use super::children::Child;
 use super::signals;
 use crate::exit::{CLAIM_LOST, Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
 
-/// The supervisor's side.
+/// The supervisor's end of the socket on which the child waits.
 pub(super) struct Gate(UnixStream);
 
 impl Gate {
-    /// Start `this_program`, which has the command's environment and outputs, and let it wait.
+    /// Spawns `this_program`, which has the command's environment and output streams, as a waiting `__exec` process.
     pub fn spawn(
         mut this_program: std::process::Command,
         argv: &[OsString],
@@ -36,31 +37,31 @@ impl Gate {
         Ok((Self(ours), Child::spawn(this_program)?))
     }
 
-    /// Let the command begin, with this standard input.
+    /// Lets the command start, with `input` as its standard input.
     pub fn open(self, input: BorrowedFd) -> io::Result<()> {
         let input = [input];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&input));
         match sendmsg(&self.0, &[IoSlice::new(&[0])], &mut control, SendFlags::empty()) {
-            // If it was killed while it waited, that is how the command ends.
+            // If the child was killed while waiting, that is reported as the command's exit status.
             Ok(_) | Err(rustix::io::Errno::PIPE) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 }
 
-/// `__exec [--leased] -- CMD...`
+/// The arguments of `__exec [--leased] -- CMD...`.
 #[derive(Debug, clap::Parser)]
 pub struct Args {
-    /// Die with the supervisor, even if the watchdog is killed in the same moment.
+    /// Die when the supervisor dies, even if the watchdog is killed at the same time.
     #[arg(long)]
     leased: bool,
     #[arg(required = true, last = true)]
     command: Vec<OsString>,
 }
 
-/// Turn this process into the command. Comes back only with a failure.
+/// Waits for the supervisor, then replaces this process with the command. Returns only on failure.
 pub fn run(args: &Args) -> Result<(), Failure> {
     let Some((program, arguments)) = args.command.split_first() else {
         return Err(Failure::Usage("no command".into()));
@@ -80,31 +81,31 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Err(Failure::Exit(if is_missing { NO_SUCH_COMMAND } else { NOT_EXECUTABLE }))
 }
 
-/// The kernel says of a script that it is not there if its interpreter is not.
+/// Explains a "not found" error for a script that exists. The kernel also returns it if the interpreter is missing.
 fn missing_interpreter(program: &std::ffi::OsStr) -> Option<String> {
     let script = std::fs::File::open(program).ok().filter(|_| program.as_encoded_bytes().contains(&b'/'))?;
     let mut line = String::new();
     io::BufRead::read_line(&mut io::BufReader::new(io::Read::take(script, 256)), &mut line).ok()?;
     let interpreter = line.strip_prefix("#!")?.split_whitespace().next()?;
     Some(if line.ends_with("\r\n") {
-        "its lines end as on Windows (CRLF): save it with LF".to_owned()
+        "it has Windows line endings (CRLF): save it with LF".to_owned()
     } else {
-        format!("its interpreter {interpreter} is not there")
+        format!("its interpreter {interpreter} does not exist")
     })
 }
 
-/// `None` if the supervisor is gone.
+/// Receives the command's standard input. Returns `None` if the supervisor has died.
 fn wait_for_input(gate: &UnixStream) -> io::Result<Option<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     recvmsg(gate, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::empty())?;
     let Some(RecvAncillaryMessage::ScmRights(mut sent)) = control.drain().next() else { return Ok(None) };
-    // Unlike what was received, a copy is closed by exec.
+    // Unlike the received descriptor, a clone is closed on exec.
     sent.next().map(|input| input.try_clone()).transpose()
 }
 
-/// Restores the default action of SIGTERM, which stops the command, and of the signals by which it asks for the terminal. Shells
-/// ignore the latter for `$(…)`.
+/// Restores the default action of SIGTERM, which stops the command, and of SIGTTIN and SIGTTOU, by which it requests
+/// the terminal. Shells ignore the latter two inside `$(…)`.
 fn reset_signals() -> io::Result<()> {
     use Signal::{SIGTERM, SIGTTIN, SIGTTOU};
     SigSet::empty().thread_set_mask()?;
@@ -112,7 +113,7 @@ fn reset_signals() -> io::Result<()> {
     let _entered = runtime.enter();
     for signal in &signals::ignored() {
         if matches!(signal, SIGTERM | SIGTTIN | SIGTTOU) {
-            // Exec keeps "ignore", but turns a handler into the default.
+            // An ignored signal stays ignored across exec, but a handled one is reset to its default action.
             drop(tokio::signal::unix::signal((signal as i32).into())?);
         }
     }
@@ -121,12 +122,12 @@ fn reset_signals() -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    /// It was said that there is no such file, of one that is there.
+    /// Regression test: the error used to be "no such file" for a script that exists.
     #[test]
     fn a_script_that_cannot_begin_says_why() {
         let script = tempfile::NamedTempFile::new().unwrap();
         for (text, cause) in
-            [("#!/bin/sh\r\ntrue\r\n", "CRLF"), ("#! /no/python -u\n", "/no/python is not there")]
+            [("#!/bin/sh\r\ntrue\r\n", "CRLF"), ("#! /no/python -u\n", "/no/python does not exist")]
         {
             std::fs::write(&script, text).unwrap();
             assert!(super::missing_interpreter(script.path().as_os_str()).unwrap().contains(cause));

@@ -1,15 +1,15 @@
-//! The right of a command to run, which ends unless it is renewed: a claim, or the delivery of a message.
+//! Decides when a command must be stopped because its claim or message delivery is about to expire.
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Between two looks at the time. No sleep is longer, because timers stand still while the machine is suspended.
+/// The interval between clock checks. No sleep is longer, because timers do not advance while the machine is suspended.
 pub const STEP: Duration = Duration::from_millis(50);
-/// SIGKILL comes this long before the lease could be somebody else's, or a twentieth of its ttl if that is less.
+/// SIGKILL is sent this long before another client could get the lease, or a twentieth of the TTL if that is less.
 const MARGIN: Duration = Duration::from_millis(250);
 
-/// The time by a clock that all processes share and that runs on while the machine is suspended.
+/// Reads a monotonic clock that all processes share and that keeps running while the machine is suspended.
 pub fn now() -> Duration {
     #[cfg(target_os = "linux")]
     let clock = ClockId::Boottime;
@@ -18,16 +18,18 @@ pub fn now() -> Duration {
     clock_gettime(clock).try_into().unwrap_or_default()
 }
 
+/// A command's right to run, which expires unless it is renewed: a claim, or the delivery of a message.
 #[derive(Clone, Copy)]
 pub struct Lease<'a> {
-    /// For how long it is surely ours.
+    /// Returns how much longer the lease is guaranteed to be valid.
     pub valid_for: &'a (dyn Fn() -> Duration + Sync),
-    /// What a renewal gives.
+    /// The validity after a renewal.
     pub ttl: Duration,
-    /// SIGTERM comes when only so much is left. Zero for a delivery.
+    /// SIGTERM is sent when only this much validity remains. Zero for a delivery.
     pub warning: Duration,
 }
 
+/// What to do with the command, given the lease's remaining validity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Fine,
@@ -48,9 +50,9 @@ impl Lease<'_> {
         }
     }
 
-    /// When the command must be killed, by [`now`].
+    /// The time, on the clock of [`now`], at which the command must be killed.
     pub(super) fn deadline(&self) -> Duration {
-        // The clock first: a pause between the two readings then makes the deadline earlier, never later.
+        // Read the clock first, so that a pause between the two readings makes the deadline earlier, never later.
         now().saturating_add((self.valid_for)().saturating_sub(self.margin()))
     }
 }

@@ -1,20 +1,20 @@
-//! The one way in which this program runs another (docs/internals/adr/0020).
+//! Runs and supervises child commands. No other module of this program starts a process (see ADR 0020).
 //!
-//! A command is our direct child and leads a process group of its own. That group outlives neither us nor its [`Lease`],
-//! unless the command has exited by itself before.
+//! A command is a direct child of this process, the *supervisor*, and leads its own process group. That group outlives
+//! neither the supervisor nor its [`RunLease`], unless the command has already exited by itself.
 //!
-//! | file | job |
+//! | Module | Purpose |
 //! |---|---|
-//! | `command` | what to run, and the order in which it is started |
-//! | `running` | a command from its start to the end of its group |
-//! | `lease` | when it has to stop |
-//! | `gate`, `watchdog` | this program as the two processes that help |
-//! | `witness` | a shell as the third |
-//! | `strays` | steps that have left the group |
-//! | `children`, `signals` | what a process has once: its children with job control, and its signals |
-//! | `terminal` | lending the terminal |
+//! | `command` | Configures a command, and starts it and its helpers in the right order |
+//! | `running` | Supervises a command from its start until its process group is gone |
+//! | `lease` | Decides when a command must be stopped |
+//! | `exec_gate`, `watchdog` | Two helper processes, which are this program started again |
+//! | `witness` | A third helper process, which is a shell |
+//! | `process_marker` | Finds descendants that have left the process group |
+//! | `children`, `signals` | Process-wide state: child processes with job control, and signal handling |
+//! | `terminal` | Lends the terminal to a command |
 //!
-//! `children` collects every child that ends, so nothing else in a client command may start a process and wait for it.
+//! `children` reaps every child that exits, so no other code in a client command may start a process and wait for it.
 
 mod children;
 mod command;
@@ -38,8 +38,8 @@ pub use nix::sys::signal::Signal;
 pub use running::{End, Running};
 pub use signals::Signals;
 
-/// Be the gate or the watchdog, if a supervisor has started this process as one. They start with every command, so they
-/// do without building the parser of the whole command line.
+/// Runs the exec gate or the watchdog if a supervisor started this process as one, and otherwise returns `None`.
+/// These helpers start with every command, so they avoid building the full command-line parser.
 pub fn play_part() -> Option<Result<(), Failure>> {
     let mut words = std::env::args_os().skip(1).peekable();
     match words.peek()?.to_str()? {

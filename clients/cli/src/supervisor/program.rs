@@ -1,14 +1,14 @@
-//! Where this program is, to start it again.
+//! Locates this program's executable, so that it can be started again as a child.
 
 use std::path::{Path, PathBuf};
 
-/// The file that we were started from. Ask early: after an upgrade Linux answers with a name that does not exist.
+/// The path that this process was started from. Call it early: after an upgrade, Linux returns a nonexistent path.
 pub fn installed() -> PathBuf {
-    // Without /proc, the name by which we were found finds us again: we change neither directory nor PATH.
+    // Without /proc, `argv[0]` still works, because this process changes neither its directory nor PATH.
     std::env::current_exe().unwrap_or_else(|_| std::env::args_os().next().unwrap_or_default().into())
 }
 
-/// The very build that runs, also if its file has been replaced or removed, where the system offers that.
+/// A path to the running executable. Where `/proc` exists, it works even after the file was replaced or removed.
 pub(super) fn running() -> PathBuf {
     let link = Path::new("/proc/self/exe");
     if link.exists() { link.to_owned() } else { installed() }

@@ -1,6 +1,6 @@
-//! A command from its start to the end of its process group.
+//! Supervises a command from its start until its process group is gone.
 //!
-//! Signals are sent before anything is said of them: writing to standard error may block.
+//! Signals are always sent before they are reported, because writing to standard error may block.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -19,41 +19,42 @@ use super::signals::{ENDING, Signals};
 use super::strays::Mark;
 use super::watchdog::Watchdog;
 
-/// SIGTERM is held back for so long, to see whether its sender reaches the command by itself.
+/// How long to delay forwarding SIGTERM, to see whether its sender also signals the command directly.
 const HOLD_BACK: Duration = Duration::from_millis(200);
-/// A SIGTERM that the command got longer than this before ours was another one.
+/// If the command got SIGTERM longer than this before the supervisor did, the two signals are unrelated.
 const SAME_SIGNAL: Duration = Duration::from_secs(2);
-/// What is left of a group so long after SIGKILL is not ours to kill.
+/// How long to wait for a group to exit after SIGKILL. Any process that remains cannot be killed by the supervisor.
 const DYING: Duration = Duration::from_secs(1);
 
+/// When and how a command is stopped.
 pub struct Rules<'a> {
     pub lease: Option<Lease<'a>>,
-    /// From SIGTERM to SIGKILL.
+    /// The time between SIGTERM and SIGKILL.
     pub grace: Duration,
-    /// Only a command with a lease carries it.
+    /// Identifies the command's descendants. It is set in the environment only for a command with a lease.
     pub mark: Mark,
 }
 
-/// How a command has ended.
+/// The outcome of a supervised command.
 #[derive(Debug, Clone, Copy)]
 pub struct End {
     pub status: ExitStatus,
-    /// Its lease did not last to the end.
+    /// Whether the lease was lost before the command exited.
     pub is_lost: bool,
-    /// As far as we know, it was sent SIGTERM.
+    /// Whether the command is known to have received SIGTERM.
     pub got_sigterm: bool,
-    /// Its group, if processes were left in it.
+    /// The command's process group, if processes remain in it.
     group: Option<Pid>,
     mark: Mark,
 }
 
 impl End {
-    /// The exit code as a shell would tell it: 128 + signal if it was killed.
+    /// The exit code as a shell reports it: 128 plus the signal number if the command was killed.
     pub fn code(self) -> u8 {
         code(self.status)
     }
 
-    /// Kill what it has left in the background: its lease turns out to have been lost before.
+    /// Kills the command's remaining background processes. Call it if the lease turns out to have been lost earlier.
     pub fn kill_leftovers(self) {
         if let Some(group) = self.group {
             let _ = killpg(group, SIGKILL);
@@ -67,7 +68,7 @@ fn code(status: ExitStatus) -> u8 {
     u8::try_from(code & 0xff).unwrap_or(1)
 }
 
-/// A command that was started. It is looked after while [`Running::ended`] is awaited. Dropping it kills the group.
+/// A started command. It is supervised only while [`RunningCommand::wait`] is awaited. Dropping it kills the group.
 pub struct Running<'a> {
     pid: i32,
     phase: Phase<'a>,
@@ -107,12 +108,12 @@ impl<'a> Running<'a> {
         self.pid
     }
 
-    /// Send the group a signal that we have just got. The first SIGTERM is left out if the command got it, too.
+    /// Forwards a signal that was just received to the group. The first SIGTERM is skipped if the command also got it.
     pub fn pass_on(&mut self, signal: Signal) {
         self.pass_on_from(Instant::now(), signal);
     }
 
-    /// The same for a signal that we got earlier.
+    /// Forwards a signal that the supervisor received earlier, at `received`.
     pub fn pass_on_from(&mut self, received: Instant, signal: Signal) {
         let Phase::Alive(group) = &mut self.phase else { return };
         group.is_told_to_stop |= ENDING.contains(&signal);
@@ -123,14 +124,14 @@ impl<'a> Running<'a> {
         }
     }
 
-    /// SIGTERM, and SIGKILL after the grace.
+    /// Sends SIGTERM, followed by SIGKILL after the grace period.
     pub fn stop(&mut self) {
         if let Phase::Alive(group) = &mut self.phase {
             group.stop();
         }
     }
 
-    /// Do what is due. Answers how it has ended, once the group is gone and the terminal is back.
+    /// Sends any signals that are due. Returns the outcome once the group is gone and the terminal has been taken back.
     pub fn look(&mut self) -> Option<End> {
         let end = match &mut self.phase {
             Phase::Alive(group) => group.look()?,
@@ -140,7 +141,7 @@ impl<'a> Running<'a> {
         Some(end)
     }
 
-    /// Look after it until it has ended. Nothing is lost if this is cancelled and called again.
+    /// Supervises the command until it has exited. This is cancel-safe.
     pub async fn ended(&mut self) -> End {
         loop {
             let changed = CHANGED.notified();
@@ -151,7 +152,7 @@ impl<'a> Running<'a> {
         }
     }
 
-    /// The same, and meanwhile it gets the signals that we get.
+    /// Like [`Self::wait`], but also forwards `signals` to the command.
     pub async fn ended_passing_on(&mut self, signals: &Signals) -> End {
         loop {
             tokio::select! {
@@ -162,11 +163,11 @@ impl<'a> Running<'a> {
     }
 }
 
-/// The first SIGTERM.
+/// The state of the first SIGTERM for the command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sigterm {
     NotAsked,
-    /// Since when.
+    /// Delayed since this time.
     HeldBack(Instant),
     Done,
 }
@@ -176,17 +177,17 @@ struct Group<'a> {
     watchdog: Watchdog,
     rules: Rules<'a>,
     sigterm: Sigterm,
-    /// A signal that asks for its end was passed on.
+    /// Whether a termination signal has been forwarded.
     is_told_to_stop: bool,
     kill_at: Option<Instant>,
-    /// The worst that has been carried out.
+    /// The most severe action taken so far.
     verdict: Verdict,
     is_over: bool,
 }
 
 impl Group<'_> {
     fn look(&mut self) -> Option<End> {
-        // In this order: a lease that is good after the end was seen was good at the end.
+        // Read the status before the lease: a lease that is valid after the exit was seen was also valid at the exit.
         let status = self.child.status();
         let is_empty = status.is_some() && self.child.group_is_empty();
         let is_watched = self.watchdog.listen();
@@ -195,7 +196,7 @@ impl Group<'_> {
             self.kill();
         } else if !is_watched {
             self.kill();
-            say!("coracle: the watchdog is gone, killing the command");
+            say!("coracle: the watchdog process has died; killing the command");
         }
         self.send_sigterm_if_due();
 
@@ -220,9 +221,9 @@ impl Group<'_> {
         })
     }
 
-    /// Then what it has started in the background is meant to stay.
+    /// Whether the command exited without being stopped. If so, its background processes are meant to keep running.
     fn has_exited_by_itself(&self, status: ExitStatus) -> bool {
-        // So does a script end whose step was killed.
+        // A shell script exits with 128 plus the signal number when one of its steps is killed.
         let tells_of_signal = |code| Signal::try_from(code - 128).is_ok();
         status.code().is_some_and(|code| !tells_of_signal(code))
             && self.verdict == Verdict::Fine
@@ -233,7 +234,8 @@ impl Group<'_> {
 
     fn follow_lease(&mut self) {
         let lease = self.rules.lease;
-        // After Ctrl-Z a renewal is overdue. If little time is left, the command stays suspended until that is answered.
+        // After Ctrl-Z, a renewal is overdue. If little validity remains, the command stays suspended until it is
+        // renewed.
         let runs = self.child.resume(|| lease.is_none_or(|lease| lease.verdict() == Verdict::Fine));
         let Some(lease) = lease else { return };
         self.watchdog.set_deadline(lease.deadline());
@@ -243,7 +245,7 @@ impl Group<'_> {
             (Verdict::Fine, Verdict::Terminate) if runs && !self.child.group_is_empty() => {
                 self.sigterm = Sigterm::Done;
                 self.signal(SIGTERM);
-                say!("coracle: losing the claim, stopping the command");
+                say!("coracle: the claim is about to expire; stopping the command");
             }
             _ => return,
         }
@@ -262,7 +264,7 @@ impl Group<'_> {
 
     fn signal(&self, signal: Signal) {
         self.child.signal(signal);
-        // A process that is stopped does not end before it is continued.
+        // A stopped process does not act on the signal until it is resumed.
         if ENDING.contains(&signal) && self.rules.lease.is_none_or(|lease| lease.verdict() != Verdict::Kill) {
             self.child.signal(SIGCONT);
         }
@@ -284,7 +286,7 @@ impl Group<'_> {
         }
     }
 
-    /// For how long SIGKILL has been due.
+    /// How long SIGKILL has been due, or `None` if it is not due yet.
     fn killed_for(&self) -> Option<Duration> {
         Instant::now().checked_duration_since(self.kill_at?)
     }

@@ -1,7 +1,7 @@
-//! The signals of a client command: blocked in all threads, and taken by one that does nothing else.
+//! Receives the signals of a client command. They are blocked in all threads, and a dedicated thread waits for them.
 //!
-//! There are no handlers. So a signal can still be given its usual effect, and signals that were ignored at startup
-//! stay ignored: SIGHUP under `nohup`, SIGINT and SIGQUIT after `&` in a script.
+//! No signal handlers are installed. So a signal can still be given its default action, and signals that were ignored
+//! at startup stay ignored: SIGHUP under `nohup`, and SIGINT and SIGQUIT after `&` in a script.
 
 use std::future::Future;
 use std::sync::{Mutex, PoisonError};
@@ -16,21 +16,21 @@ use tokio::sync::mpsc;
 use super::children;
 use crate::exit::{Failure, INTERRUPTED};
 
-/// They ask a program to end.
+/// The signals that ask a program to terminate.
 pub const ENDING: [Signal; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
-/// They suspend a job: Ctrl-Z, and using the terminal from the background.
+/// The signals that suspend a job: Ctrl-Z, and terminal access from the background.
 pub(super) const SUSPENDING: [Signal; 3] = [SIGTSTP, SIGTTIN, SIGTTOU];
 
-/// For so long after an ending signal, a command that wants the terminal does not suspend us. `kill %1` continues a
-/// suspended job, and the signal must be passed on before the job is suspended again.
+/// For this long after a termination signal, a command that requests the terminal does not suspend the supervisor.
+/// `kill %1` resumes a suspended job, and the signal must be forwarded before the job is suspended again.
 const PASSING_ON: Duration = Duration::from_secs(2);
 
-/// The way to the newest [`Signals`].
+/// The channel to the most recently created [`Signals`].
 static LISTENER: Mutex<Option<mpsc::UnboundedSender<Signal>>> = Mutex::new(None);
 
-/// Start the thread. Call this before there is any other: threads inherit what is blocked.
+/// Starts the signal thread. Call this before starting any other thread, because threads inherit the signal mask.
 ///
-/// `job_control` is for who runs commands at a terminal, and does not read from it itself.
+/// Set `job_control` if this process runs commands on a terminal and does not read from the terminal itself.
 pub fn start(job_control: bool) -> std::io::Result<()> {
     let mut taken: SigSet = ENDING.into_iter().chain([SIGUSR1, SIGUSR2]).collect();
     if job_control {
@@ -41,7 +41,7 @@ pub fn start(job_control: bool) -> std::io::Result<()> {
         taken.remove(signal);
     }
     taken.thread_block()?;
-    // Our parent may have left it blocked, and we would never hear that a command has ended.
+    // The parent may have left SIGCHLD blocked, in which case a command's exit would never be noticed.
     SigSet::from(Signal::SIGCHLD).thread_unblock()?;
     let take = move || {
         let mut awake_until = Instant::now();
@@ -64,9 +64,9 @@ fn tell_listener(signal: Signal) -> bool {
     listener.as_ref().is_some_and(|listener| listener.send(signal).is_ok())
 }
 
-/// Let a signal do what it does to any program. Returns if it is ignored, or when we are continued.
+/// Performs a signal's default action. Returns if the signal is ignored, or when the process is resumed.
 pub(super) fn obey(signal: Signal) {
-    // The kernel spares the first process of a container.
+    // The kernel does not apply default actions to the first process of a container.
     if std::process::id() == 1 && ENDING.contains(&signal) {
         std::process::exit(128 + signal as i32);
     }
@@ -76,7 +76,8 @@ pub(super) fn obey(signal: Signal) {
     let _ = only.thread_block();
 }
 
-/// What this process ignores. Only Linux tells, and only Linux hands such a signal to who waits for it.
+/// Returns the signals that this process ignores. This works only on Linux, which is also the only system that
+/// delivers ignored signals to `sigwait`.
 pub(super) fn ignored() -> SigSet {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -84,7 +85,7 @@ pub(super) fn ignored() -> SigSet {
     Signal::iterator().filter(|signal| mask >> (*signal as i32 - 1) & 1 == 1).collect()
 }
 
-/// While this exists, [`ENDING`] signals, SIGUSR1 and SIGUSR2 come here and do not end the process.
+/// While this exists, it receives [`TERMINATING`] signals, SIGUSR1 and SIGUSR2, and they do not end the process.
 pub struct Signals {
     received: tokio::sync::Mutex<mpsc::UnboundedReceiver<Signal>>,
 }
@@ -103,12 +104,12 @@ impl Signals {
         }
     }
 
-    /// Wait until somebody wants us to stop.
+    /// Waits for a termination signal.
     pub async fn stop(&self) {
         while !ENDING.contains(&self.next().await) {}
     }
 
-    /// Wait for a call, unless somebody wants us to stop first.
+    /// Waits for `call`, or fails with [`INTERRUPTED`] if a termination signal arrives first.
     pub async fn unless_stopped<T>(
         &self,
         call: impl Future<Output = Result<T, coracle_client::Error>>,
@@ -120,7 +121,7 @@ impl Signals {
         }
     }
 
-    /// Stop listening, and obey what has come and was not looked at.
+    /// Stops listening, and performs the default action of any signals that were received but not handled.
     pub(super) fn close(self) {
         let mut received = self.received.into_inner();
         received.close();

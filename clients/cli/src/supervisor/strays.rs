@@ -1,7 +1,7 @@
-//! Steps of a command that have made a process group of their own, as `timeout` and the jobs of a shell do.
+//! Finds and kills a command's descendants that have their own process group, such as `timeout` and shell jobs.
 //!
-//! Their parents may be dead, so they are known by a variable that they have inherited. Only Linux shows it. Who has also
-//! left the session is a daemon, and is meant to stay.
+//! Their parents may have exited, so they are identified by an inherited environment variable, which only Linux
+//! exposes. A process that has also left the Unix session is a daemon, and is left running.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use nix::unistd::{Pid, getsid};
 
 use super::lease::now;
 
-/// The name of the variable. Each command has another, so that the command of a command carries both.
+/// Determines the variable's name. It is unique to each command, so a nested supervised command carries both markers.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Mark(pub u128);
 
@@ -23,9 +23,10 @@ impl Mark {
         format!("_SUPERVISED_{:X}", self.0)
     }
 
-    /// Kill all in our session who carry it. Answers whether there was any: it may just have started another.
+    /// Kills all marked processes in this Unix session. Returns whether there were any; they may have just started
+    /// others.
     pub fn kill(self) -> bool {
-        // In a /proc of another namespace the numbers mean other processes.
+        // If /proc belongs to another PID namespace, its process IDs refer to different processes.
         if !std::fs::read_link("/proc/self").is_ok_and(|us| us == Path::new(&Pid::this().to_string())) {
             return false;
         }
@@ -40,7 +41,7 @@ impl Mark {
         marked.filter(|pid| kill(*pid, Signal::SIGKILL).is_ok()).count() > 0
     }
 
-    /// The same until none is found, but not for ever: a process may be stuck in the kernel.
+    /// Repeats [`Self::kill`] until no marked process is found, at most 10 times: a process may be stuck in the kernel.
     pub fn kill_all(self) {
         let _ = (0..10).all(|_| self.kill());
     }

@@ -1,6 +1,6 @@
-//! The controlling terminal, lent to a command's process group and taken back as it was.
+//! Lends the controlling terminal to a command's process group, and takes it back with its original modes.
 //!
-//! Taking it back happens from the background, which works only while SIGTTOU is blocked (tcsetpgrp(3)).
+//! The supervisor takes it back from the background, which works only while SIGTTOU is blocked (see tcsetpgrp(3)).
 
 use std::fs::File;
 
@@ -15,16 +15,16 @@ pub struct Terminal {
     owner: Pid,
     /// The command's process group.
     borrower: Pid,
-    /// The modes to go back to, while it is lent.
+    /// The modes to restore, while the terminal is lent.
     owners_modes: Option<Termios>,
-    /// The modes in which the command had it last.
+    /// The modes that were set when the command last had the terminal.
     borrowers_modes: Option<Termios>,
 }
 
 impl Terminal {
-    /// `None` if this process has no terminal.
+    /// Opens the controlling terminal. Returns `None` if this process has none.
     pub fn open(owner: Pid, borrower: Pid) -> Option<Self> {
-        // Without /dev, it may still be the standard input.
+        // Without /dev, the terminal may still be available as standard input.
         let input = || rustix::io::fcntl_dupfd_cloexec(std::io::stdin(), 0).map(File::from);
         let device = File::open("/dev/tty").or_else(|_| input()).ok()?;
         tcgetpgrp(&device).ok()?;
@@ -36,19 +36,19 @@ impl Terminal {
     }
 
     pub fn is_with_borrower(&self) -> bool {
-        // A command that is a shell passes it on, and may be killed before it has taken it back.
+        // A command that is a shell passes the terminal to its jobs, and may be killed before it takes it back.
         let is_abandoned = |group| self.owners_modes.is_some() && killpg(group, None) == Err(Errno::ESRCH);
         tcgetpgrp(&self.device).is_ok_and(|group| group == self.borrower || is_abandoned(group))
     }
 
-    /// Note the modes to go back to. In the background they are somebody else's.
+    /// Saves the modes to restore later. Does nothing in the background, where the modes belong to another process.
     pub fn note_modes(&mut self) {
         if self.is_with_owner() {
             self.owners_modes = tcgetattr(&self.device).ok();
         }
     }
 
-    /// Lend it, if the owner has it. Answers whether the command has it now.
+    /// Lends the terminal to the command if the supervisor has it. Returns whether the command has it now.
     pub fn lend(&mut self) -> bool {
         if self.is_with_owner() {
             self.note_modes();
@@ -58,7 +58,7 @@ impl Terminal {
         self.is_with_borrower()
     }
 
-    /// Take it back, if the command has it. Answers whether it had.
+    /// Takes the terminal back if the command has it. Returns whether the command had it.
     pub fn take_back(&mut self) -> bool {
         let had_it = self.is_with_borrower();
         let modes = self.owners_modes.take();
@@ -69,7 +69,8 @@ impl Terminal {
         had_it
     }
 
-    /// This fails if the terminal is closed or the group is gone, and then nobody misses it.
+    /// Makes `group` the foreground group. Errors are ignored: they mean that the terminal is closed or the group is
+    /// gone.
     fn hand_to(&self, group: Pid, modes: Option<&Termios>) {
         if let Some(modes) = modes {
             let _ = tcsetattr(&self.device, OptionalActions::Now, modes);

@@ -1,7 +1,7 @@
-//! A process beside each command that ends its group when the supervisor cannot, being dead, stopped or stuck.
+//! A helper process for each command that kills the command's group if the supervisor is dead, stopped or stuck.
 //!
-//! Its standard input is a socket. The supervisor writes deadlines to it, and its death closes it. The watchdog is in a
-//! process group of its own and blocks all signals.
+//! The watchdog's standard input is a socket. The supervisor writes deadlines to it, and the socket closes when the
+//! supervisor dies. The watchdog has its own process group, and blocks all signals.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -22,38 +22,38 @@ use super::terminal::Terminal;
 use super::witness::Witness;
 use crate::exit::Failure;
 
-/// What a watchdog says, a byte each.
+/// The watchdog's messages to the supervisor, one byte each.
 const READY: u8 = b'r';
 const DEADLINE_PASSED: u8 = b'd';
 
-/// From SIGTERM to SIGKILL for a command without a lease whose supervisor has died.
+/// The time between SIGTERM and SIGKILL for a command without a lease whose supervisor has died.
 const ORPHANED: Duration = Duration::from_secs(2);
-/// Deadlines that differ by less are one, read twice.
+/// Deadlines that differ by less than this are the same deadline, computed twice.
 const JITTER: Duration = Duration::from_millis(2);
 
-/// The supervisor's side. Dropping it ends the watchdog, and leaves the command alone.
+/// The supervisor's handle to a watchdog. Dropping it kills the watchdog, but not the command.
 pub(super) struct Watchdog {
     process: Child,
     witness: Witness,
     socket: UnixStream,
     deadline: Duration,
-    /// When the witness was found to have got SIGTERM.
+    /// When the witness was first seen to have received SIGTERM.
     pub got_sigterm: Option<Instant>,
-    /// It has killed the group because the deadline passed.
+    /// Whether the watchdog has killed the group because the deadline passed.
     pub has_struck: bool,
 }
 
 impl Watchdog {
-    /// Start one for a process group, and wait until it watches.
+    /// Starts a watchdog and a witness for a process group, and waits until both are ready.
     pub async fn start(group: Pid, mark: Mark) -> io::Result<Self> {
         let witness = Witness::spawn(group)?;
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let mut command = std::process::Command::new(program::running());
-        // Not by our name: `pkill coracle` shall miss it.
+        // Use another process name, so that `pkill coracle` does not match the watchdog.
         command.arg0("supervisor").args(["__watchdog", &getpgrp().to_string(), &group.to_string()]);
         command.arg(mark.0.to_string()).stdin(OwnedFd::from(theirs)).stdout(witness.lifeline()?);
-        // It inherits the mask, and so bears signals from its first moment.
+        // The child inherits the signal mask, so it is immune to signals from the start.
         let blocked = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
         let process = Child::spawn(command);
         blocked.thread_set_mask()?;
@@ -70,7 +70,7 @@ impl Watchdog {
         Ok(watchdog)
     }
 
-    /// Have the group killed when [`now`] reaches this, unless another deadline comes before.
+    /// Tells the watchdog to kill the group when [`now`] reaches `deadline`, unless a new deadline is set before then.
     pub fn set_deadline(&mut self, deadline: Duration) {
         let millis = u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
         if deadline.abs_diff(self.deadline) > JITTER && self.socket.write_all(&millis.to_le_bytes()).is_ok() {
@@ -78,7 +78,7 @@ impl Watchdog {
         }
     }
 
-    /// Take in what has happened. Answers false if it or the witness has been killed.
+    /// Processes events from the watchdog and the witness. Returns `false` if either has been killed.
     pub fn listen(&mut self) -> bool {
         if self.witness.has_died_of(SIGTERM) {
             self.got_sigterm.get_or_insert_with(Instant::now);
@@ -100,19 +100,19 @@ impl Drop for Watchdog {
     }
 }
 
-/// `__watchdog OWNER GROUP MARK`
+/// The arguments of `__watchdog OWNER GROUP MARK`.
 #[derive(Debug, clap::Parser)]
 pub struct Args {
-    /// The process group of the supervisor, to which the terminal goes back.
+    /// The supervisor's process group, to which the terminal is returned.
     owner: i32,
-    /// The process group of the command. 0 and 1 would mean others to kill(2).
+    /// The command's process group. 0 and 1 are rejected, because they have special meanings for kill(2).
     #[arg(value_parser = clap::value_parser!(i32).range(2..))]
     group: i32,
-    /// What the steps that have left the group are known by.
+    /// The marker that identifies descendants that have left the group.
     mark: u128,
 }
 
-/// Be the watchdog.
+/// Runs the watchdog process.
 pub fn run(args: &Args) -> Result<(), Failure> {
     #[cfg(target_os = "linux")]
     let _ = nix::sys::prctl::set_name(c"watchdog");
@@ -140,12 +140,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Wait until the supervisor is dead or the deadline has passed. Answers whether there was a deadline.
+/// Waits until the supervisor dies or the deadline passes. Returns whether a deadline was ever set.
 fn watch(socket: &mut UnixStream) -> bool {
     let mut deadline: Option<Duration> = None;
     loop {
         let left = deadline.map(|deadline| deadline.saturating_sub(now()));
-        // With no time left it reads once more: a later deadline may be waiting.
+        // Read once more even if no time is left, because a later deadline may already be in the socket.
         let _ = socket.set_read_timeout(left.map(|left| left.clamp(JITTER, STEP)));
         let mut millis = [0; 8];
         match socket.read_exact(&mut millis) {

@@ -1,7 +1,9 @@
-//! A shell that waits beside each command. Being another program, it is missed by who picks our processes by name or file.
+//! A shell process that waits alongside each command. Because it is a different program, tools that select Coracle's
+//! processes by name or executable miss it.
 //!
-//! So a SIGTERM that ends it was sent to all our processes, as systemd does, and the command has got one, too. And it
-//! is left to kill the command's group when supervisor and watchdog are killed together.
+//! This has two uses. If the witness gets SIGTERM, the signal was sent to all processes, as systemd does, so the
+//! command got it too. And if the supervisor and the watchdog are killed together, the witness kills the command's
+//! group.
 
 use std::ffi::OsString;
 use std::io;
@@ -18,37 +20,37 @@ use super::children::Child;
 use super::gate::Gate;
 use super::program;
 
-/// Its standard input is a socket, to which nobody else writes.
+/// The shell's standard input is a socket that receives no data, so `read` returns only when the other end is closed.
 const SCRIPT: &str = "trap '' HUP INT QUIT USR1 USR2; echo >&0; read _; kill -9 -$1";
 
-/// Dropping it ends the shell, and leaves the command alone.
+/// The supervisor's handle to a witness. Dropping it kills the shell, but not the command.
 pub(super) struct Witness {
     process: Child,
     socket: tokio::net::UnixStream,
 }
 
 impl Witness {
-    /// Where there is no shell the process exits at once, and witnesses nothing.
+    /// Starts the shell. If there is no `/bin/sh`, the process exits immediately and provides no protection.
     pub fn spawn(group: Pid) -> io::Result<Self> {
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let socket = tokio::net::UnixStream::from_std(socket)?;
         let mut command = std::process::Command::new(program::running());
-        // In bash, TMOUT ends a `read`.
+        // In bash, TMOUT would make `read` time out.
         command.env_remove("TMOUT").stdout(Stdio::null()).stderr(Stdio::null());
         let argv = ["/bin/sh", "-c", SCRIPT, "witness", &group.to_string()].map(OsString::from);
-        // The gate unblocks SIGTERM.
+        // Start through the exec gate, which unblocks SIGTERM.
         let (gate, process) = Gate::spawn(command, &argv, false)?;
         gate.open(theirs.as_fd())?;
         Ok(Self { process, socket })
     }
 
-    /// Wait until the shell runs, or is known not to.
+    /// Waits until the shell is running, or has failed to start.
     pub async fn started(&mut self) {
         let _ = self.socket.read_u8().await;
     }
 
-    /// While any process has this open, the group is not killed.
+    /// Returns a copy of the socket. The witness does not kill the group while any process has it open.
     pub fn lifeline(&self) -> io::Result<OwnedFd> {
         self.socket.as_fd().try_clone_to_owned()
     }

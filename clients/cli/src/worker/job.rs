@@ -1,4 +1,4 @@
-//! One message: its command is run, and it is acknowledged or given back.
+//! Processes one message for `queue work`: runs the command, then acknowledges or requeues the message.
 
 use std::time::Duration;
 
@@ -12,25 +12,26 @@ use crate::exit::{CLAIM_LOST, Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
 use crate::supervisor::{Command, End, Lease, Signal};
 
 const NOT_STARTED: &str = "the command could not be started";
-/// What a command exits with to say: try again later. (`EX_TEMPFAIL` of sysexits.)
+/// The exit code with which a command requests a later retry (`EX_TEMPFAIL` in sysexits).
 const TRY_LATER: u8 = 75;
-/// Who stops all our processes may reach the command first. So a failure counts only if we are not stopped within this,
+/// A signal that is sent to all processes may reach the command before the worker. So a failure counts only if the
+/// worker is not stopped within this time.
 const DOUBT: Duration = Duration::from_millis(100);
-/// or within this if the command is known to have got SIGTERM.
+/// Replaces [`STOP_SIGNAL_WAIT`] if the command is known to have received SIGTERM.
 const DOUBT_AFTER_SIGTERM: Duration = Duration::from_secs(1);
-/// For how long a worker that is being stopped tries to settle a message.
+/// How long to keep trying to acknowledge or requeue a message after the worker is stopped or the delivery is lost.
 const LAST_CALL: Duration = Duration::from_millis(2500);
-/// How long a message stays away after its first failure, and at most. It doubles with each.
+/// The retry delay after a message's first failure. It doubles with each failure, up to [`MAX_RETRY_DELAY`].
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LAST_RETRY: Duration = Duration::from_mins(1);
-/// For how long the queue is asked about its own `retry`.
+/// The timeout for reading the queue's own `retry` setting.
 const ASKING: Duration = Duration::from_secs(1);
 
-/// A command that runs longer than this has its message watched. It is also the time that a command gets to exit after its
-/// message is deleted, because it may have deleted the message itself.
+/// A command that runs longer than this has its message watched. It is also the time that a command gets to exit after
+/// its message is deleted, because it may have deleted the message itself.
 const SHORT_JOB: Duration = Duration::from_secs(1);
 
-/// Work on one message. Only what makes further work senseless is a failure. With `--once` that of the command is, too.
+/// Processes one message. Fails only if the worker cannot usefully continue or, with `--once`, if the command fails.
 pub async fn work_on(
     queue: &Queue,
     job: Job,
@@ -54,10 +55,12 @@ pub async fn work_on(
                 reason => lost(&job, work, &reason.to_string()),
             };
         }
-        // Shells and `env` say the same of a program that they cannot start.
+        // Shells and `env` use the same codes for a program that they cannot start.
         code @ (NOT_EXECUTABLE | NO_SUCH_COMMAND) => {
             settle(queue, &job, Some(&uncounted(NOT_STARTED)), &mut orders).await;
-            say!("coracle: {NOT_STARTED}: the worker ends, its message is given back uncounted code={code}");
+            say!(
+                "coracle: {NOT_STARTED}; requeued the message without counting a failure, and stopping the worker code={code}"
+            );
             return Err(Failure::Exit(code));
         }
         _ => Some(after_failure(queue, &job, end, work, &mut orders).await),
@@ -116,7 +119,7 @@ async fn run(
     }
 }
 
-/// How the message of a command that did not end with 0 goes back.
+/// Decides how to requeue a message whose command exited with a nonzero code.
 async fn after_failure(
     queue: &Queue,
     job: &Job,
@@ -138,11 +141,11 @@ async fn after_failure(
     Nack { delay, reason: Some(format!("exit code {}", end.code())), ..Nack::default() }
 }
 
-/// How long a message stays away after so many failures; `None` if the queue says that itself.
+/// Returns the retry delay after this many failures, or `None` if the queue has its own `retry` setting.
 async fn backoff(queue: &Queue, failures: u32) -> Option<Duration> {
     let shown = tokio::time::timeout(ASKING, queue.show()).await.ok().and_then(Result::ok);
     let config = shown.map(|shown| shown.config).unwrap_or_default();
-    // A short retention must leave time for the next tries.
+    // With a short retention, leave enough time for the remaining attempts.
     let most = config.retention.map_or(LAST_RETRY, |span| LAST_RETRY.min(span.as_duration() / 8));
     let delay = FIRST_RETRY * 2_u32.saturating_pow(failures.saturating_sub(1));
     config.retry.is_none().then_some(delay.min(most))
@@ -156,8 +159,8 @@ async fn stopped(orders: &mut watch::Receiver<Order>) {
     let _ = orders.wait_for(|order| *order >= Order::Stop).await;
 }
 
-/// Give the message back, or without a `nack` acknowledge it. That is tried for as long as the delivery is ours.
-/// Answers the code with which it was refused.
+/// Requeues the message or, without `nack`, acknowledges it. Retries for as long as the delivery is valid and the
+/// worker is not stopped. Returns the error code if the server rejects the request.
 async fn settle(
     queue: &Queue,
     job: &Job,
@@ -184,7 +187,7 @@ async fn settle(
             say!("coracle: {error} message={id}");
             return error.code();
         },
-        () = given_up => say!("coracle: no node answered in time message={id}"),
+        () = given_up => say!("coracle: cannot acknowledge or requeue the message: no node responded in time message={id}"),
     }
     None
 }

@@ -1,4 +1,4 @@
-//! `queue work`: a command for each message, as many at once as asked for.
+//! The `queue work` command, which runs a command for each message, up to `--parallel` at a time.
 
 mod job;
 
@@ -21,50 +21,54 @@ use crate::supervisor::{Signal, Signals};
 pub const EXAMPLES: &str = "Examples:
   coracle queue work mail -- ./deliver.sh
   coracle queue work mail --parallel 4 --visibility 1m -- ./deliver.sh
-  coracle queue work mail --once -- cat            one message, then end
+  coracle queue work mail --once -- cat            process one message, then exit
 
-The command gets the message on its standard input, and CORACLE_QUEUE, CORACLE_MESSAGE_ID, CORACLE_DELIVERIES and
-CORACLE_RECEIPT. As long as it runs the delivery is renewed; if it is lost nevertheless, the command gets SIGKILL.
+The command gets the message on standard input, and the variables CORACLE_QUEUE, CORACLE_MESSAGE_ID, \
+CORACLE_DELIVERIES and CORACLE_RECEIPT. The delivery is renewed while the command runs. If the delivery is lost \
+anyway, the command gets SIGKILL.
 
-Its exit code says what becomes of the message:
+The command's exit code determines what happens to the message:
   0          acknowledged
-  126, 127   the program could not be started: given back uncounted, and the worker ends with that code
-  75         tried again after --retry-delay
-  others     tried again as the queue's `retry` says, or else after 1 s, 2 s, 4 s, up to a minute
-The last two count towards the queue's max_deliveries.
+  126, 127   could not be started: requeued without counting a failure, and the worker exits with that code
+  75         retried after --retry-delay
+  others     retried according to the queue's `retry` setting, or else after 1 s, 2 s, 4 s, up to a minute
+The last two cases count towards the queue's max_deliveries.
 
-Ctrl-C waits for those that run. SIGTERM is passed on to them, and SIGKILL follows after --grace. A second signal kills
-them at once. What was stopped and did not exit with 0 is given back, uncounted.";
+On Ctrl-C, the worker waits for running commands. SIGTERM is forwarded to them, followed by SIGKILL after \
+--grace. A second signal kills them immediately. If a stopped command does not exit with 0, its message is \
+requeued without counting a failure.";
 
 #[derive(Debug, clap::Args)]
 pub struct Work {
+    /// Name of the queue
     queue: String,
-    /// How many messages are worked on at once
+    /// Number of messages to process concurrently
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     parallel: u32,
-    /// How long a delivery is nobody else's; renewed while the command runs [default: that of the queue]
+    /// Visibility timeout of each delivery, renewed while the command runs [default: the queue's setting]
     #[arg(long, value_name = "DURATION")]
     visibility: Option<Span>,
-    /// How long a message stays away after exit code 75
+    /// Delay before a message is retried after exit code 75
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     retry_delay: Span,
     /// Time between SIGTERM and SIGKILL for the commands when the worker is stopped
     #[arg(long, value_name = "DURATION", default_value = "7s")]
     grace: Span,
-    /// End after one message, with the exit code of the command
+    /// Exit after one message, with the command's exit code
     #[arg(long)]
     once: bool,
+    /// Command to run for each message
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
 }
 
-/// What the worker is to do. It only ever moves down this list.
+/// The worker's shutdown stage. It only ever advances to a later variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Order {
     Work,
-    /// Take no more messages, and let the commands run to their end.
+    /// Receive no more messages, and let running commands finish.
     Finish,
-    /// SIGTERM for the commands, and SIGKILL after the grace.
+    /// Send SIGTERM to the commands, and SIGKILL after the grace period.
     Stop,
     Kill,
 }
@@ -80,7 +84,7 @@ pub async fn run(connection: &Connection, work: Work) -> Result<(), Failure> {
     let mut is_signalled = false;
     let mut result = Ok(());
     let mut jobs = FuturesUnordered::new();
-    // Kept while jobs end: a receive that is dropped may take a message with it.
+    // The pending receive is kept across iterations, because dropping it could lose a message that was just delivered.
     let mut receiving = Some(Box::pin(receive(&queue, &work, true)));
     while order == Order::Work || !jobs.is_empty() {
         tokio::select! {
@@ -95,7 +99,7 @@ pub async fn run(connection: &Connection, work: Work) -> Result<(), Failure> {
                 }
             }
             signal = signals.next() => {
-                // We were ending anyway, and are not let to.
+                // The worker was already shutting down, and this signal cuts that short.
                 if order > Order::Work && ENDING.contains(&signal) {
                     result = result.and(Err(Failure::Exit(INTERRUPTED)));
                 }
@@ -125,10 +129,10 @@ pub async fn run(connection: &Connection, work: Work) -> Result<(), Failure> {
 fn curl(connection: &Connection, work: &Work) -> Result<(), Failure> {
     if matches!(work.queue.as_str(), "." | "..") {
         return Err(Failure::Usage(
-            "nothing is named . or ..: in a URL they are steps within the path".into(),
+            "the names . and .. are not allowed, because URLs treat them as relative path segments".into(),
         ));
     }
-    say!("coracle: the line takes one message at a time, and does not renew its delivery");
+    say!("coracle: the printed command processes one message at a time, and does not renew its delivery");
     let queue = coracle_client::curl::escape(&work.queue);
     let visibility = work.visibility.map(|span| span.to_string()).unwrap_or_default();
     let (delay, once) = (work.retry_delay.to_string(), work.once.to_string());
@@ -144,7 +148,7 @@ fn curl(connection: &Connection, work: &Work) -> Result<(), Failure> {
     script::show(connection, script::WORK, &variables, &command?)
 }
 
-/// Ask for a message. The first call shows whether there is a cluster at all; later ones outlast any outage.
+/// Receives a message. The first call fails if the cluster is unreachable; later calls wait out any outage.
 async fn receive(queue: &Queue, work: &Work, is_first: bool) -> Result<Vec<Job>, Error> {
     let mut receive = queue.receive();
     if let Some(visibility) = work.visibility {
