@@ -1,24 +1,25 @@
-//! The number before a unit, in sizes and durations: `30`, `1.5`, `.5`, `1_000_000`.
+//! Parses the number that precedes a unit in a size or duration, such as `30`, `1.5`, `.5` or `1_000_000`.
 //!
-//! There is no comma: it marks thousands in one country and the fraction in another.
+//! Commas are rejected because they are a thousands separator in some locales and a decimal separator in others.
 
-/// More digits behind the point count as a remainder.
+/// The number of decimal places used in the calculation. Further nonzero digits make the result inexact.
 const PLACES: u32 = 18;
 
+/// A non-negative decimal number, as the digits before and after the point.
 #[derive(Clone, Copy)]
 pub struct Amount<'a> {
     whole: &'a str,
     fraction: &'a str,
 }
 
-/// An amount in the smallest unit.
+/// An amount converted to the smallest unit (bytes or milliseconds).
 pub struct Product {
     pub rounded_down: u64,
     pub is_exact: bool,
 }
 
 impl<'a> Amount<'a> {
-    /// The number that a text begins with, and what follows it and its spaces.
+    /// Splits `text` into its leading number and the remainder, without the whitespace between them.
     pub fn split(text: &'a str) -> Option<(Self, &'a str)> {
         let (whole, rest) = digits(text);
         let (fraction, rest) = match rest.strip_prefix('.').map(digits) {
@@ -33,7 +34,7 @@ impl<'a> Amount<'a> {
         !self.fraction.is_empty()
     }
 
-    /// `None` beyond 2^64.
+    /// Multiplies the amount by `unit`. Returns `None` if the result overflows a `u64`.
     pub fn times(self, unit: u64) -> Option<Product> {
         let whole = values(self.whole).try_fold(0u64, |n, digit| n.checked_mul(10)?.checked_add(digit))?;
         let whole = whole.checked_mul(unit)?;
@@ -50,7 +51,7 @@ impl<'a> Amount<'a> {
     }
 }
 
-/// Digits with single underscores between them, and the rest.
+/// Splits `text` into its leading digits, which may be separated by single underscores, and the remainder.
 fn digits(text: &str) -> (&str, &str) {
     let mut end = 0;
     loop {

@@ -1,4 +1,4 @@
-//! Who may do what: roles, users, tokens.
+//! Request and response bodies for authentication and authorization: roles, users and access tokens.
 
 mod inspect;
 mod tokens;
@@ -13,7 +13,7 @@ pub use self::inspect::{Check, DryRun, MeV2, Rejection, RoleDeleted, RoleV2};
 pub use self::tokens::{LoginInfo, OwnTokenConfig, Rotation, TOKEN_EXPIRES, TokenV2};
 use crate::{Instant, Span};
 
-/// A password or a token. It is never printed by accident.
+/// A password or access token. It is redacted in debug output.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
@@ -25,29 +25,32 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// What every token begins with, for people and for programs that look for leaked ones.
+/// The prefix of every access token. It lets people and secret scanners recognize a leaked token.
 pub const TOKEN_PREFIX: &str = "cor_";
 
 /// A password with fewer characters is accepted by default, but causes a warning.
 pub const WEAK_PASSWORD: usize = 8;
 
-/// Whether a token stands where a name or a path should: that is refused without repeating it.
+/// Returns whether `text`, which should be a name or path, is an access token. Callers reject such an argument without
+/// echoing it.
 #[must_use]
+#[doc(alias = "looks like a token")]
 pub fn is_misplaced(text: &str) -> bool {
     Secret(text.trim().to_owned()).is_token()
 }
 
 impl Secret {
-    /// A token of these random bytes.
+    /// Builds an access token from 32 random bytes.
     #[must_use]
     pub fn token(random: [u8; 32]) -> Self {
         Self(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(random)))
     }
 
-    /// The one line of a file as people save it: without a byte-order mark, line ends and blank lines.
+    /// Reads a secret from a one-line file, ignoring a byte-order mark, line endings and blank lines.
     ///
     /// # Errors
-    /// It cannot be read, or is not one line of UTF-8. The error quotes none of it.
+    /// Fails if the file cannot be read, exceeds 16 KiB, or is not exactly one line of UTF-8. The error never quotes
+    /// the contents.
     pub fn read(file: impl Read) -> io::Result<Self> {
         const BYTES: usize = 16 * 1024;
         let mut bytes = Vec::new();
@@ -70,10 +73,11 @@ impl Secret {
         Err(io::Error::new(io::ErrorKind::InvalidData, wrong))
     }
 
-    /// The same for a token, which is one word. It may be a proxy's.
+    /// Reads a bearer token from a file and trims it. The `cor_` prefix is not required, because the token may be for a
+    /// proxy.
     ///
     /// # Errors
-    /// As [`Secret::read`].
+    /// Fails like [`Secret::read`], and if the token is not a single word of printable ASCII.
     pub fn read_token(file: impl Read) -> io::Result<Self> {
         let token = Self::read(file)?.0.trim().to_owned();
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -82,7 +86,8 @@ impl Secret {
         Ok(Self(token))
     }
 
-    /// Whether it has the form of a token: `cor_` and 43 to 200 letters, digits, `-` and `_`.
+    /// Returns whether this has the format of an access token: `cor_` followed by 43 to 200 letters, digits, `-` or
+    /// `_`.
     #[must_use]
     pub fn is_token(&self) -> bool {
         let is_plain = |rest: &str| rest.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
@@ -92,44 +97,50 @@ impl Secret {
     }
 }
 
-/// Whether callers must say who they are.
+/// The cluster's authentication status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthStatus"))]
 #[serde(deny_unknown_fields)]
 pub struct Status {
+    /// Whether authentication is enabled.
+    #[doc(alias = "auth enabled")]
     pub closed: bool,
 }
 
-/// Who the caller is taken for, and what it may do.
+/// The caller's identity and permissions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Me {
-    /// `user:ann`, `token:ci`; in an open cluster also `anonymous`.
+    /// The authenticated principal, such as `user:ann` or `token:ci`. It can be `anonymous` if authentication is
+    /// disabled.
     pub principal: String,
-    /// If not, everybody may do everything.
+    /// Whether authentication is enabled.
     pub closed: bool,
+    /// The names of the principal's roles.
     pub roles: Vec<String>,
-    /// The rules of all its roles.
+    /// The permission rules of all those roles.
     pub allow: Vec<String>,
 }
 
-/// How much each holder of a role may take; what is left out has no limit. Of several roles the greatest counts.
+/// Resource limits for each principal that has a role. An absent field means no limit. If a principal has several
+/// roles, the highest limit applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "RoleLimits"))]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// Requests a second, at each node.
+    /// Maximum requests per second, per node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<u64>,
-    /// Open streams, at each node.
+    /// Maximum open streams, per node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub streams: Option<u64>,
-    /// Requests that wait, at each node.
+    /// Maximum concurrently waiting requests, per node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits: Option<u64>,
+    /// Maximum open sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<u64>,
-    /// Of all that lies under the names which this role may write. Each role counts for itself.
+    /// Maximum bytes stored under the names that this role may write. Each role's usage is counted separately.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::size::or_text")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::bytes"))]
     pub bytes: Option<u64>,
@@ -140,82 +151,98 @@ pub struct Limits {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct RoleConfig {
-    /// Rules such as `write locks/team-a.*` and `read,write kv/app/*`.
+    /// Permission rules, such as `write locks/team-a.*` and `read,write kv/app/*`.
     pub allow: Vec<String>,
+    /// Resource limits for the principals that have this role.
     pub limits: Limits,
 }
 
-/// A role as it is.
+/// A role: a named set of permission rules and limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthRole"))]
 pub struct Role {
+    /// The role's name.
     pub name: String,
+    /// Permission rules, such as `write locks/team-a.*`.
     pub allow: Vec<String>,
+    /// Resource limits for the principals that have this role.
     pub limits: Limits,
-    /// What counts against `limits.bytes` now.
+    /// The current usage that counts toward `limits.bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// Of its last change.
+    /// The revision at which the role was last changed.
     pub revision: u64,
 }
 
-/// Body of `PUT /v1/auth/users/{name}`. What is left out stays.
+/// Body of `PUT /v1/auth/users/{name}`. Absent fields keep their current values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct UserConfig {
+    /// The names of the user's roles.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<String>>,
-    /// An empty one takes it away: then only certificates and tokens speak for the user.
+    /// The new password. An empty string removes the password, so that the user can authenticate only with a
+    /// certificate or token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
 }
 
-/// A user as it is.
+/// A user account.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct User {
+    /// The user's name.
     pub name: String,
+    /// The names of the user's roles.
     pub roles: Vec<String>,
+    /// Whether the user has a password.
     pub has_password: bool,
-    /// Of its last change.
+    /// The revision at which the user was last changed.
     pub revision: u64,
 }
 
-/// Body of `PUT /v1/auth/tokens/{name}`: roles of its own, or a user.
+/// Body of `PUT /v1/auth/tokens/{name}`. A token either has its own `roles` or acts as a `user`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct TokenConfig {
+    /// The names of the token's own roles.
     pub roles: Vec<String>,
-    /// Whom it speaks for: the roles, limits and sessions are that user's.
+    /// The user that the token acts as. The token shares that user's roles, limits and sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// 90 days, unless it is `permanent`.
+    /// The token's lifetime. The default is 90 days, unless `permanent` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Span>,
-    /// It never expires.
+    /// Whether the token never expires.
     pub permanent: bool,
-    /// The token itself, if the caller has drawn it: `cor_` and 32 random bytes, in hex or base64url. Then the call can be repeated.
+    /// The secret, if the client generates it: `cor_` and 32 random bytes, in hex or base64url. If it is given, the
+    /// request is safe to retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<Secret>,
 }
 
-/// A token as it is.
+/// An access token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Token {
+    /// The token's name.
     pub name: String,
-    /// Only in the answer that makes it: the cluster keeps a hash.
+    /// The secret. Only the response that creates or rotates the token has it: the cluster stores a hash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<Secret>,
+    /// The names of the token's own roles.
     pub roles: Vec<String>,
+    /// The user that the token acts as. Absent if the token has its own roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// When the token's lifetime started.
     pub made: Instant,
+    /// When the token expires. Absent for a permanent token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<Instant>,
-    /// Of its last change.
+    /// The revision at which the token was last changed.
     pub revision: u64,
 }
 
@@ -224,8 +251,8 @@ pub struct Token {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthInit"))]
 #[serde(deny_unknown_fields)]
 pub struct Init {
-    /// The first administrator's: `cor_` and 32 random bytes, in hex or base64url. The caller draws it, so that no lost
-    /// answer locks it out.
+    /// The first admin token: `cor_` and 32 random bytes, in hex or base64url. The client generates it, so that a lost
+    /// response cannot lock the client out.
     pub token: Secret,
 }
 
@@ -234,15 +261,19 @@ pub struct Init {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Login {
+    /// The user's name.
     pub user: String,
+    /// The user's password.
     pub password: Secret,
 }
 
-/// The token that a password has got.
+/// Response of `POST /v1/auth/login`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LoggedIn {
+    /// The bearer token to send with later requests.
     pub token: Secret,
+    /// Time until the token expires.
     pub valid_for: Span,
 }
 
@@ -251,9 +282,11 @@ pub struct LoggedIn {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PasswordChange {
+    /// The user's name.
     pub user: String,
-    /// The one that it has.
+    /// The current password.
     pub password: Secret,
+    /// The password that replaces it.
     pub new_password: Secret,
 }
 

@@ -1,10 +1,10 @@
-//! Bodies of cluster, members and version.
+//! Request and response bodies for cluster status, settings, membership and version.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Span;
 
-/// Whether a member votes.
+/// A cluster member's Raft role: a `voter` counts toward the quorum, and a `learner` does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -15,7 +15,7 @@ pub enum Role {
     Unknown,
 }
 
-/// What the answering node knows of a member's health.
+/// A member's health, as seen by the responding node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -27,87 +27,100 @@ pub enum MemberState {
     Unknown,
 }
 
-/// A change of a member that has begun. The cluster brings it to its end by itself.
+/// A membership change in progress. The cluster completes it automatically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum MemberChange {
-    /// It becomes a voter.
+    /// The member is being promoted to voter.
     Promotion,
-    /// It is taken out.
+    /// The member is being removed.
     Removal,
     #[serde(other)]
     Unknown,
 }
 
-/// `GET /v1/cluster`: the cluster as the answering node sees it.
+/// Response of `GET /v1/cluster`: the cluster's status as seen by the responding node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Cluster {
+    /// The cluster's ID.
     pub cluster_id: String,
-    /// The node that answers.
+    /// The member ID of the responding node.
     pub member_id: String,
+    /// The name of the responding node.
     pub name: String,
+    /// The Raft role of the responding node.
     pub role: Role,
-    /// Id of the leader; null while there is none.
+    /// The member ID of the Raft leader, or null if there is none.
     pub leader: Option<String>,
+    /// The current Raft term.
     pub term: u64,
-    /// Store revision of the answering node.
+    /// The revision that the responding node has applied.
     pub revision: u64,
+    /// History up to and including this revision has been compacted.
     #[serde(default)]
     pub compact_revision: u64,
-    /// Raft log indexes of the answering node.
+    /// The last Raft log index that the responding node knows to be committed.
     #[serde(default)]
     pub committed_index: u64,
+    /// The last Raft log index that the responding node has applied.
     #[serde(default)]
     pub applied_index: u64,
-    /// When the cluster was last restored, in seconds since 1970; 0 if never. Tokens of before are refused.
+    /// When the cluster was last restored, in seconds since 1970, or 0 if never. Fencing tokens from before the restore
+    /// are rejected.
     #[serde(default)]
     pub epoch: u64,
-    /// The level of the log: which rules are in force.
+    /// The active feature level: the version of the rules by which log entries are applied.
     #[serde(default)]
     pub feature_level: u64,
-    /// The highest level that the answering node knows. It comes into force when all members know it and none holds it back.
+    /// The highest feature level that the responding node supports. It becomes active once all members support it and
+    /// none is started with `--hold-level`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest_level: Option<u64>,
-    /// Whether the answering node is started with `--hold-level`.
+    /// Whether the responding node was started with `--hold-level`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold_level: Option<bool>,
+    /// The software version of the responding node.
     pub version: String,
-    /// State hash at `revision`: equal on all nodes at equal revisions.
+    /// The hash of the state at `revision`. All nodes have the same hash at the same revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_hash: Option<String>,
-    /// Settings in force, as the answering node knows them.
+    /// The active cluster settings, as known to the responding node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<ClusterSettings>,
 }
 
-/// Settings that are the same for all members.
+/// Settings that apply to the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterSettings {
-    /// Live data above this refuses growth.
+    /// The storage quota, in bytes of live data. Above it, writes that add data are rejected.
     pub quota_bytes: u64,
-    /// Old revisions are kept at least this long, unless the next two are exceeded.
+    /// The minimum time for which history is retained, unless `history_count` or `history_bytes` is exceeded.
     pub history_age: Span,
-    /// Changes kept at most.
+    /// The maximum number of changes retained in history.
     pub history_count: u64,
-    /// Bytes of changes kept at most.
+    /// The maximum size of the retained history, in bytes.
     pub history_bytes: u64,
 }
 
-/// Body of `POST /v1/settings`: what is absent stays as it is.
+/// Body of `POST /v1/settings`. Absent fields keep their current values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct SettingsChange {
+    /// The storage quota, in bytes of live data. Above it, writes that add data are rejected.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::size::or_text")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::bytes"))]
     pub quota_bytes: Option<u64>,
+    /// The minimum time for which history is retained, unless `history_count` or `history_bytes` is exceeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_age: Option<Span>,
+    /// The maximum number of changes retained in history.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_count: Option<u64>,
+    /// The maximum size of the retained history, in bytes.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::size::or_text")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::bytes"))]
     pub history_bytes: Option<u64>,
@@ -117,81 +130,91 @@ pub struct SettingsChange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Member {
+    /// The member's ID.
     pub id: String,
+    /// The member's name.
     pub name: String,
-    /// `host:port` that peers dial.
+    /// The `host:port` that other members connect to.
     pub peer: String,
-    /// Base URL for clients, such as `http://127.0.0.1:7070`.
+    /// The base URL for clients, such as `http://127.0.0.1:7070`.
     pub client_url: String,
+    /// The member's Raft role.
     pub role: Role,
+    /// Whether the member is the Raft leader.
     #[serde(default)]
     pub leader: bool,
+    /// The member's health, as seen by the responding node.
     #[serde(default)]
     pub state: MemberState,
-    /// Last log index known to be on the member's disk.
+    /// The last log index known to be on the member's disk. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched_index: Option<u64>,
-    /// What is under way with it.
+    /// The promotion or removal in progress for this member, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub change: Option<MemberChange>,
 }
 
-/// Body of `POST /v1/members`: a node asks to be admitted as a learner.
+/// Body of `POST /v1/members`, which adds a node to the cluster as a learner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct MemberAdd {
+    /// The new member's name.
     pub name: String,
-    /// `host:port` that peers can dial.
+    /// The `host:port` at which other members can reach it.
     pub peer: String,
-    /// Base URL for clients.
+    /// Its base URL for clients.
     pub client_url: String,
 }
 
-/// Answer of `POST /v1/members`: all that the new node needs to start.
+/// Response of `POST /v1/members`, with everything that the new node needs to start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberAdded {
-    /// Id of the new member, never used before.
+    /// The new member's ID. IDs are never reused.
     pub id: String,
+    /// The cluster's ID.
     pub cluster_id: String,
-    /// All members, the new one included.
+    /// All members, including the new one.
     pub members: Vec<Member>,
 }
 
-/// `GET /version`.
+/// Response of `GET /version`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Version {
-    /// Version of the program, such as `0.1.0`.
+    /// The software version, such as `0.1.0`.
     pub version: String,
-    /// Version of the API, `v1`.
+    /// The API version: `v1`.
     pub api: String,
-    /// The version of etcd whose protocols the node speaks.
+    /// The etcd version whose protocols the node implements.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcdserver: Option<String>,
-    /// The same, where clients of etcd look for that of the cluster.
+    /// The same version, in the field from which etcd clients read the cluster version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcdcluster: Option<String>,
 }
 
-/// A hash of the whole state.
+/// A hash of a node's entire state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StateHash {
+    /// The revision at which the hash was computed.
     pub revision: u64,
+    /// The hash, in hex.
     pub hash: String,
-    /// The node that answers.
+    /// The member ID of the responding node.
     pub member_id: String,
-    /// Another replica has another hash at the same revision.
+    /// Whether another replica has a different hash at the same revision.
     pub diverged: bool,
 }
 
-/// Answer of a compaction.
+/// Response to a history compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HistoryCompacted {
-    /// Changes up to this revision are forgotten.
+    /// History up to and including this revision has been compacted.
     pub compact_revision: u64,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }

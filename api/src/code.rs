@@ -1,8 +1,8 @@
-//! Problem codes: every reason for which a request can fail, with its status and what to do about it.
+//! Error codes: every reason for which a request can fail, with its HTTP status and retry advice.
 //!
-//! A released code keeps its text and meaning. [`Code`] is exhaustive, so it never gains a variant: a new code
-//! belongs in its `#[non_exhaustive]` successor, as ADR 0032 describes, and needs a line in the golden list and a
-//! page `docs/reference/errors/<code>.md`. A program that uses [`Code`] sees a new code as [`Code::Unrecognised`], with the
+//! A released code keeps its text and meaning. [`Code`] is exhaustive, so it never gains a variant: a new code belongs
+//! in its `#[non_exhaustive]` successor, as ADR 0032 describes, and needs a line in the golden list and a page
+//! `docs/reference/errors/<code>.md`. A program that uses [`Code`] sees a new code as [`Code::Unrecognised`], with the
 //! server's status, `retry` and `effect`, and gets its text from [`crate::Problem::code_name`].
 
 use std::fmt;
@@ -10,7 +10,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// What a client may sensibly do after a problem.
+/// Whether and how a client should retry a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -19,26 +19,26 @@ pub enum Retry {
     Never,
     /// Send the same request again later, with the same `Idempotency-Key`.
     SameRequest,
-    /// Read the current state, decide anew, send another request.
+    /// Read the current state, then send a new request based on it.
     AfterReread,
-    /// The same request can succeed once somebody else changed the state: wait or watch.
+    /// The same request can succeed after another client changes the state. Wait or watch for that.
     AfterChange,
     /// Send the same request to another node, with the same `Idempotency-Key`.
     OtherNode,
 }
 
-/// Whether the request may have had an effect.
+/// Whether a failed request may have been applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
-    /// Nothing was changed and nothing will be.
+    /// The request changed nothing and will not be applied later.
     None,
-    /// It may or may not have been applied: retry with the same `Idempotency-Key` to find out.
+    /// The request may or may not have been applied. Retry with the same `Idempotency-Key` to find out.
     Unknown,
 }
 
-/// The text is no problem code of this version.
+/// The error for a string that is not an error code known to this version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown problem code: code={0:?}")]
 pub struct UnknownCode(pub String);
@@ -49,7 +49,7 @@ macro_rules! codes {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Code {
             $(#[doc = $title] $variant,)*
-            /// Sent by a server newer than this library, or by something between. Never sent by us.
+            /// A code from a server newer than this library, or an error from a proxy. A server never sends this value.
             Unrecognised,
         }
 
@@ -57,19 +57,19 @@ macro_rules! codes {
             /// Every code a server of this version can send.
             pub const ALL: &[Code] = &[$(Code::$variant,)*];
 
-            /// `lock_held`
+            /// Returns the code as it appears in JSON, such as `lock_held`.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Code::$variant => $text,)* Code::Unrecognised => "unrecognised" }
             }
 
-            /// HTTP status, always 400..=599.
+            /// Returns the HTTP status, which is always in 400..=599.
             #[must_use]
             pub const fn status(self) -> u16 {
                 match self { $(Code::$variant => $status,)* Code::Unrecognised => 500 }
             }
 
-            /// One short sentence without variables.
+            /// Returns a short, fixed summary of the error.
             #[must_use]
             pub const fn title(self) -> &'static str {
                 match self { $(Code::$variant => $title,)* Code::Unrecognised => "Unrecognised problem" }
@@ -95,7 +95,7 @@ codes! {
     TooManyOps "too_many_ops" 400 Never None "A transaction has too many operations";
     Unauthenticated "unauthenticated" 401 Never None "Authentication is required";
     PermissionDenied "permission_denied" 403 Never None "Permission denied";
-    CrossOriginDenied "cross_origin_denied" 403 Never None "A browser sent this from another site";
+    CrossOriginDenied "cross_origin_denied" 403 Never None "The cross-origin request is not allowed";
     HostNotAllowed "host_not_allowed" 421 Never None "The Host header names a host that is not allowed";
     KeyNotFound "key_not_found" 404 AfterChange None "The key does not exist";
     SessionNotFound "session_not_found" 404 Never None "The session does not exist";
@@ -111,66 +111,66 @@ codes! {
     MemberNotFound "member_not_found" 404 AfterChange None "The member does not exist";
     UserNotFound "user_not_found" 404 AfterChange None "The user does not exist";
     RoleNotFound "role_not_found" 404 AfterChange None "The role does not exist";
-    RouteNotFound "route_not_found" 404 Never None "There is nothing at this path";
-    MethodNotAllowed "method_not_allowed" 405 Never None "The path does not take this method";
-    NotAcceptable "not_acceptable" 406 Never None "The answer has no such format";
-    TooLarge "too_large" 413 Never None "The request is over a limit";
-    UnsupportedMediaType "unsupported_media_type" 415 Never None "The content type is not taken here";
+    RouteNotFound "route_not_found" 404 Never None "No route matches this path";
+    MethodNotAllowed "method_not_allowed" 405 Never None "The method is not allowed for this path";
+    NotAcceptable "not_acceptable" 406 Never None "The requested response format is not available";
+    TooLarge "too_large" 413 Never None "The request exceeds a size limit";
+    UnsupportedMediaType "unsupported_media_type" 415 Never None "The content type is not supported";
     LockHeld "lock_held" 409 AfterChange None "Lock is not free";
-    PermitsExhausted "permits_exhausted" 409 AfterChange None "No permits are free";
-    NotElected "not_elected" 409 AfterChange None "Another candidate leads";
-    NotLeader "not_leader" 409 AfterReread None "The session does not lead";
-    NotHolder "not_holder" 409 AfterReread None "The session does not hold this";
-    WouldDeadlock "would_deadlock" 409 AfterChange None "Waiting would close a cycle of waiters";
-    LimitMismatch "limit_mismatch" 409 AfterReread None "The semaphore has another limit";
-    BarrierWaiting "barrier_waiting" 409 AfterChange None "The barrier still waits for parties";
+    PermitsExhausted "permits_exhausted" 409 AfterChange None "Not enough permits are available";
+    NotElected "not_elected" 409 AfterChange None "Another candidate is the leader";
+    NotLeader "not_leader" 409 AfterReread None "The session is not the election's leader";
+    NotHolder "not_holder" 409 AfterReread None "The session is not the holder";
+    WouldDeadlock "would_deadlock" 409 AfterChange None "Waiting would cause a deadlock";
+    LimitMismatch "limit_mismatch" 409 AfterReread None "The semaphore has a different limit";
+    BarrierWaiting "barrier_waiting" 409 AfterChange None "The barrier is still waiting for participants";
     BarrierBroken "barrier_broken" 409 AfterReread None "The barrier is broken";
     LatchClosed "latch_closed" 409 AfterReread None "The latch is closed";
-    OutOfRange "out_of_range" 409 AfterReread None "The counter would leave its bounds";
+    OutOfRange "out_of_range" 409 AfterReread None "The counter would be out of range";
     QueueFull "queue_full" 409 AfterChange None "The queue is full";
     ReceiptStale "receipt_stale" 409 Never None "The receipt is no longer valid";
-    InstanceReplaced "instance_replaced" 409 Never None "The instance was registered anew";
-    AlreadyExists "already_exists" 409 AfterReread None "It exists already";
-    WouldLoseQuorum "would_lose_quorum" 409 AfterChange None "The change would lose the quorum";
+    InstanceReplaced "instance_replaced" 409 Never None "The instance was replaced by a newer registration";
+    AlreadyExists "already_exists" 409 AfterReread None "The object already exists";
+    WouldLoseQuorum "would_lose_quorum" 409 AfterChange None "The change would cause a loss of quorum";
     NotCaughtUp "not_caught_up" 409 AfterChange None "The member has not caught up";
     LastAdmin "last_admin" 409 Never None "The last administrator cannot be removed";
-    IdempotencyInFlight "idempotency_in_flight" 409 SameRequest None "The same request is still running";
+    IdempotencyInFlight "idempotency_in_flight" 409 SameRequest None "A request with this Idempotency-Key is still in progress";
     Compacted "compacted" 410 AfterReread None "The revision is compacted";
     SessionExpired "session_expired" 410 Never None "The session has expired";
     CursorExpired "cursor_expired" 410 AfterReread None "The cursor has expired";
-    EpochChanged "epoch_changed" 410 AfterReread None "The cluster was restored since";
-    RevisionMismatch "revision_mismatch" 412 AfterReread None "The key has another revision";
+    EpochChanged "epoch_changed" 410 AfterReread None "The cluster was restored or replaced";
+    RevisionMismatch "revision_mismatch" 412 AfterReread None "The revision does not match";
     FenceStale "fence_stale" 412 Never None "The fencing token is stale";
-    IdempotencyKeyReused "idempotency_key_reused" 422 Never None "The Idempotency-Key was used for another request";
+    IdempotencyKeyReused "idempotency_key_reused" 422 Never None "The Idempotency-Key was used for a different request";
     RateLimited "rate_limited" 429 SameRequest None "Too many requests";
     TooManyWaiters "too_many_waiters" 429 SameRequest None "Too many requests are waiting";
     TooManyStreams "too_many_streams" 429 OtherNode None "Too many streams are open";
     Internal "internal" 500 SameRequest Unknown "Internal error";
-    NotImplemented "not_implemented" 501 AfterChange None "Not all members can do this yet";
-    NoLeader "no_leader" 503 OtherNode None "There is no leader";
+    NotImplemented "not_implemented" 501 AfterChange None "Not all cluster members support this feature yet";
+    NoLeader "no_leader" 503 OtherNode None "The cluster has no leader";
     NotReady "not_ready" 503 OtherNode None "The node is not ready";
     Overloaded "overloaded" 503 SameRequest None "The node is overloaded";
     ShuttingDown "shutting_down" 503 OtherNode None "The node is shutting down";
     NoHealthyInstance "no_healthy_instance" 503 AfterChange None "No instance is healthy";
-    CommitTimeout "commit_timeout" 504 SameRequest Unknown "The outcome was not known in time";
-    QuotaExceeded "quota_exceeded" 507 AfterChange None "The storage quota is used up";
-    QueueKindMismatch "queue_kind_mismatch" 409 AfterReread None "The queue is of another kind";
+    CommitTimeout "commit_timeout" 504 SameRequest Unknown "The request timed out with an unknown outcome";
+    QuotaExceeded "quota_exceeded" 507 AfterChange None "The storage quota is exceeded";
+    QueueKindMismatch "queue_kind_mismatch" 409 AfterReread None "The queue is of a different kind";
     QueueNotEmpty "queue_not_empty" 409 AfterChange None "The queue is not empty";
-    NotConsumer "not_consumer" 409 AfterReread None "The session is not the queue's consumer";
-    SessionRequired "session_required" 400 Never None "Consumers are known by their sessions";
+    NotConsumer "not_consumer" 409 AfterReread None "The session is not the queue's active consumer";
+    SessionRequired "session_required" 400 Never None "A session is required";
     TopicFull "topic_full" 409 AfterChange None "The topic is full";
-    SubscriptionBusy "subscription_busy" 409 AfterChange None "Another session receives from the subscription";
-    SeqMismatch "seq_mismatch" 412 AfterReread None "The topic has another last seq";
-    TooManyInFlight "too_many_in_flight" 429 SameRequest None "Too many deliveries are unsettled";
+    SubscriptionBusy "subscription_busy" 409 AfterChange None "Another session is the subscription's consumer";
+    SeqMismatch "seq_mismatch" 412 AfterReread None "The topic's last sequence number does not match";
+    TooManyInFlight "too_many_in_flight" 429 SameRequest None "Too many deliveries are unacknowledged";
     SemaphoreNotFound "semaphore_not_found" 404 AfterChange None "The semaphore does not exist";
-    ElectionVacant "election_vacant" 404 AfterChange None "Nobody leads";
-    IdempotencyKeyExpired "idempotency_key_expired" 410 AfterReread Unknown "The Idempotency-Key is older than what is remembered";
-    ReplyForgotten "reply_forgotten" 410 AfterReread Unknown "It was done before, and the answer is not kept any more";
+    ElectionVacant "election_vacant" 404 AfterChange None "The election has no leader";
+    IdempotencyKeyExpired "idempotency_key_expired" 410 AfterReread Unknown "The Idempotency-Key has expired";
+    ReplyForgotten "reply_forgotten" 410 AfterReread Unknown "The request was applied, but its response is no longer stored";
     DiskFull "disk_full" 507 AfterChange None "The disk is full";
-    SetByFlags "set_by_flags" 409 AfterChange None "All voters are started with another value";
-    ClaimEnded "claim_ended" 410 AfterReread None "The claim is over";
+    SetByFlags "set_by_flags" 409 AfterChange None "The setting is fixed by flags on all voters";
+    ClaimEnded "claim_ended" 410 AfterReread None "The claim has ended";
     TokenNotFound "token_not_found" 404 AfterChange None "The token does not exist";
-    LimitReached "limit_reached" 429 AfterChange None "The caller has as much as its roles allow";
+    LimitReached "limit_reached" 429 AfterChange None "A limit of the caller's roles was reached";
 }
 
 impl fmt::Display for Code {
@@ -198,7 +198,7 @@ impl Serialize for Code {
 }
 
 impl<'de> Deserialize<'de> for Code {
-    /// A code of a newer server becomes [`Code::Unrecognised`].
+    /// Deserializes an unknown code from a newer server as [`Code::Unrecognised`].
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = std::borrow::Cow::<str>::deserialize(deserializer)?;
         Ok(text.parse().unwrap_or(Code::Unrecognised))

@@ -1,45 +1,52 @@
-//! What queues and subscriptions have in common: receipts, what became of them, and what a full one does.
+//! Types shared by queues and topic subscriptions: receipts, acknowledgement results and the overflow policy.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Span;
 
-/// `{"receipts":[..]}` of `ack`, `nack` and `renew`, where a query would be too long.
+/// Body of `ack`, `nack` and `renew`, for lists of receipts that are too long for the query string.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Receipts {
+    /// The receipts of the deliveries.
     pub receipts: Vec<String>,
 }
 
-/// Answer of `ack`, `nack` and `renew`: one item a receipt, in their order.
+/// Response of `ack`, `nack` and `renew`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SettledMany {
+    /// One result per receipt, in request order.
     pub items: Vec<Settled>,
-    /// Of a `renew`: how long the deliveries are invisible from now on.
+    /// Only for `renew`: the visibility timeout of the deliveries, counted from now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub visibility: Option<Span>,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// What became of one receipt.
+/// The result of `ack`, `nack` or `renew` for one receipt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[doc(alias = "ack result")]
 pub struct Settled {
+    /// The receipt from the request.
     pub receipt: String,
-    /// False: the receipt was stale (settled before, or delivered again since), and nothing was done.
+    /// False if nothing was done because the receipt is stale: the delivery was already acknowledged or rejected, or
+    /// the message was redelivered.
     pub ok: bool,
 }
 
-/// What a queue or a topic does with a message more than its bounds allow.
+/// What a full queue or topic does with a new message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Overflow {
-    /// It is refused.
+    /// Reject the new message.
     #[default]
     Reject,
-    /// The oldest make room: of a queue the oldest ready one of the lowest priority, which goes to the dead letters.
+    /// Drop the oldest messages to make space. A queue moves its oldest ready message of the lowest priority to the
+    /// dead-letter queue.
     DropOldest,
 }

@@ -1,25 +1,28 @@
-//! Fences: the newest token that a store of somebody else's has seen.
+//! Response bodies for fences. A fence records the highest fencing token that an external store has seen.
 
 use serde::{Deserialize, Serialize};
 
-/// What a resource has seen: `GET /v1/fences/{resource}`. One that was never checked has seen 0.
+/// Response of `GET /v1/fences/{resource}`. A fence that was never checked has the token 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Fence {
+    /// The name of the protected resource.
     pub name: String,
-    /// The greatest token.
+    /// The highest fencing token seen so far.
     pub token: u64,
-    /// When it was raised last; 0 if it was never checked.
+    /// The revision at which `token` was last raised, or 0 if the fence was never checked.
     pub mod_revision: u64,
 }
 
-/// The token may pass, and no smaller one from now on.
+/// Response to a successful fence check. Lower tokens are rejected from now on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FencePassed {
+    /// The fencing token that was accepted.
     pub token: u64,
-    /// The greatest token before, if there was one.
+    /// The highest token before this check. Absent if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<u64>,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }

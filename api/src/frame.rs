@@ -1,4 +1,4 @@
-//! Frames of streams: one JSON object a line (NDJSON) or one server-sent event each.
+//! The frames of watch streams. Each is sent as one line of JSON (NDJSON) or as one server-sent event.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -6,47 +6,47 @@ use serde_json::value::RawValue;
 use crate::value::{answered, exact};
 use crate::{Entry, Instant, Key, Mode, Problem, Progress, SessionId, SessionState, Value};
 
-/// Why the server ends a stream. In each case: continue elsewhere, after the last revision seen.
+/// Why the server ends a stream. In every case, resume on another node after the last revision received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ByeReason {
-    /// The node shuts down.
+    /// The node is shutting down.
     Shutdown,
-    /// As many frames as `limit` asked for were sent.
+    /// The number of frames requested with `limit` has been sent.
     Limit,
-    /// The node is cut off from its cluster.
+    /// The node has lost contact with its cluster.
     NoLeader,
     #[serde(other)]
     #[cfg_attr(feature = "schema", schemars(skip))]
     Other,
 }
 
-/// One frame of a watch. `I` is what the family lists: [`Entry`], [`crate::Lock`], [`crate::Session`].
+/// One frame of a watch. `I` is the item type of the watched resource, such as [`Entry`] or [`crate::Lock`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Frame<I = Entry> {
-    /// The state at `revision`; in chunks, all but the last with `more`.
+    /// The state at `revision`. A large snapshot is split into frames, of which all but the last have `more` set.
     Snapshot { revision: u64, items: Vec<I>, more: bool },
-    /// All of the past was sent; what follows happens now.
+    /// The watch has caught up. Later frames are live changes.
     Synced { revision: u64 },
-    /// All that one revision changed within what is watched, never split.
+    /// All changes of one revision to the watched objects. A revision is never split across frames.
     Change { revision: u64, time: Instant, events: Vec<Event> },
-    /// Nothing else happened up to `revision`.
+    /// There are no further changes up to `revision`.
     Progress { revision: u64 },
-    /// The changes after `from` up to and including `to` are compacted; a snapshot follows.
+    /// The changes after `from`, up to and including `to`, have been compacted. A snapshot follows.
     Gap { from: u64, to: u64 },
-    /// The reader was too slow and the stream ends: continue after `revision`.
+    /// The stream ends because the client read too slowly. Resume after `revision`.
     Lagged { revision: u64 },
-    /// The server ends the stream; continue after `revision`.
+    /// The server ends the stream. Resume after `revision`.
     Bye { reason: ByeReason, revision: u64 },
-    /// The stream ends by a problem.
+    /// The stream ends with an error.
     Error { problem: Problem },
-    /// A frame that this version does not know: ignore it.
+    /// A frame type that this version does not know. Ignore it.
     Other { kind: String },
 }
 
 impl<I> Frame<I> {
-    /// The word in the member `type`, and the name of the server-sent event.
+    /// Returns the value of the JSON field `type`, which is also the name of the server-sent event.
     #[must_use]
     pub fn kind(&self) -> &str {
         match self {
@@ -62,7 +62,7 @@ impl<I> Frame<I> {
         }
     }
 
-    /// After which revision a reader of this frame continues. A snapshot counts only once it is complete.
+    /// Returns the revision after which to resume once this frame is processed. An incomplete snapshot has none.
     #[must_use]
     pub fn resume_after(&self) -> Option<u64> {
         match self {
@@ -101,7 +101,7 @@ struct FrameWire<I> {
     problem: Option<Problem>,
 }
 
-// `#[serde(default)]` alone would ask for `I: Default`.
+// A plain `#[serde(default)]` would require `I: Default`.
 fn no_items<I>() -> Option<Vec<I>> {
     None
 }
@@ -172,92 +172,115 @@ impl<'de, I: Deserialize<'de>> Deserialize<'de> for Frame<I> {
     }
 }
 
-/// One change of one key or one recipe object.
+/// One change to a key or to another object, such as a lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(into = "EventWire", try_from = "EventWire")]
 pub struct Event {
-    /// `kv`, `sessions`, `locks`
+    /// The resource type, such as `kv`, `sessions` or `locks`.
+    #[doc(alias = "resource type")]
     pub family: String,
-    /// `put`, `delete`, or the verb of a recipe.
+    /// The operation: `put`, `delete`, or one specific to the resource type, such as `acquire`.
     pub op: String,
-    /// In the family `kv`.
+    /// The key. Only present for the resource type `kv`.
     pub key: Option<Key>,
-    /// In all other families.
+    /// The object's name, for all resource types except `kv`.
     pub name: Option<String>,
-    /// A part of the object that has a name: a message, an instance, a member.
+    /// The affected part of the object, such as a message, service instance or group member.
     pub item: Option<String>,
+    /// The new value, if the event has one.
     pub value: Option<Value>,
-    /// Changes of the key since it was created, this one included; 0 after a delete.
+    /// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
     pub version: u64,
-    /// Revision of the change before; 0 if the key did not exist.
+    /// The revision of the previous change. It is 0 or absent if the key did not exist.
     pub previous_revision: u64,
-    /// The key did not exist before.
+    /// True if the key did not exist before.
     pub create: bool,
-    /// Why it happened if nobody asked for it by name, such as `session_expired`.
+    /// The reason for a change that no request asked for directly, such as `session_expired`.
     pub cause: Option<String>,
-    /// The session the key lives with, or the holder or waiter of a recipe.
+    /// The session that the key is attached to, or the session of the holder or waiter.
     pub session: Option<SessionId>,
-    /// Fencing token of a grant.
+    /// The fencing token, if the event is a grant.
     pub token: Option<u64>,
+    /// The lock mode, if applicable.
     pub mode: Option<Mode>,
+    /// Free-form text with which the client identified itself, if any.
     pub owner: Option<String>,
-    /// Of a session that lives.
+    /// The session's state, for an event about a live session.
     pub state: Option<SessionState>,
-    /// How far the work of a session has come, if it says so.
+    /// The session's progress, if it reports any.
     pub progress: Option<Progress>,
-    /// Of the call that caused it, if that was traced and the node still knows: see [`crate::TraceParent`].
+    /// The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it.
     pub traceparent: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct EventWire {
+    /// The resource type, such as `kv`, `sessions` or `locks`.
     family: String,
+    /// The operation: `put`, `delete`, or one specific to the resource type, such as `acquire`.
     op: String,
+    /// The key, if the resource type is `kv` and the key is valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The key in base64, instead of `key`, if it is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
+    /// The object's name, for all resource types except `kv`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     name: Option<String>,
+    /// The affected part of the object, such as a message, service instance or group member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     item: Option<String>,
+    /// The value: a string for text, or embedded JSON for a JSON content type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<Box<RawValue>>,
+    /// The value in base64, instead of `value`, if it cannot be represented as text or embedded JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// The stored bytes, where `value` shows JSON without its line ends.
+    /// The exact stored bytes in base64. Only present if `value` is JSON that was reformatted to fit on one line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exact_base64: Option<String>,
+    /// The value's media type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
     #[serde(default, skip_serializing_if = "is_zero")]
     version: u64,
+    /// The revision of the previous change. It is 0 or absent if the key did not exist.
     #[serde(default, skip_serializing_if = "is_zero")]
     previous_revision: u64,
+    /// True if the key did not exist before.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     create: bool,
+    /// The reason for a change that no request asked for directly, such as `session_expired`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cause: Option<String>,
+    /// The session that the key is attached to, or the session of the holder or waiter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     session: Option<SessionId>,
+    /// The fencing token, if the event is a grant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     token: Option<u64>,
+    /// The lock mode, if applicable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     mode: Option<Mode>,
+    /// Free-form text with which the client identified itself, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<String>,
+    /// The session's state, for an event about a live session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     state: Option<SessionState>,
+    /// The session's progress, if it reports any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     progress: Option<Progress>,
-    /// Of the call that caused it, if that was traced and the node still knows (W3C Trace Context).
+    /// The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     traceparent: Option<String>,
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "the signature serde asks for")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
 fn is_zero(number: &u64) -> bool {
     *number == 0
 }

@@ -1,21 +1,21 @@
-//! Identities that travel as text.
+//! Session IDs and their text format.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A session: 64 bits, never zero, written as 16 lower-case hex digits.
+/// A session ID: a nonzero 64-bit number, formatted as 16 lower-case hex digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(u64);
 
-/// The text or number is not a session id.
+/// The error for text that is not a valid session ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not a session id of 16 hex digits: text={0:?}")]
 pub struct InvalidSessionId(pub String);
 
 impl SessionId {
-    /// `None` for zero.
+    /// Returns `None` if `id` is zero.
     #[must_use]
     pub const fn new(id: u64) -> Option<Self> {
         if id == 0 { None } else { Some(Self(id)) }

@@ -8,6 +8,7 @@ use std::str::FromStr;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct ClusterIdentity {
+    /// The cluster's ID.
     pub cluster_id: u128,
     /// When the cluster was last restored, in seconds since 1970; 0 if never.
     pub epoch: u64,
@@ -39,7 +40,7 @@ impl fmt::Display for ClusterIdentity {
     }
 }
 
-/// A text that is not a [`ClusterIdentity`].
+/// The error for text that is not a valid [`ClusterIdentity`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct InvalidClusterIdentity;

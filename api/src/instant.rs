@@ -1,29 +1,32 @@
-//! Instants as RFC 3339 text in UTC.
+//! Timestamps, formatted as RFC 3339 in UTC.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A moment of wall-clock time, in whole milliseconds since the Unix epoch. Written as
-/// `2026-11-22T05:40:11Z`, with a fraction only where there is one; read with any offset.
+/// A wall-clock timestamp with millisecond precision.
+///
+/// It is formatted as `2026-11-22T05:40:11Z`, with fractional seconds only if they are nonzero. Parsing accepts any UTC
+/// offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias = "timestamp")]
 pub struct Instant(jiff::Timestamp);
 
-/// The text is not an instant such as `2026-11-22T05:40:11Z`.
+/// The error for text that is not an RFC 3339 timestamp such as `2026-11-22T05:40:11Z`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("not an instant such as 2026-11-22T05:40:11Z: text={0:?}")]
+#[error("not an RFC 3339 timestamp such as 2026-11-22T05:40:11Z: text={0:?}")]
 pub struct InvalidInstant(pub String);
 
 impl Instant {
-    /// The instant `ms` after the Unix epoch, cut to the last instant of the year 9999.
+    /// Returns the instant `ms` milliseconds after the Unix epoch, saturating at the end of the year 9999.
     #[must_use]
     pub fn from_unix_ms(ms: u64) -> Self {
         let ms = i64::try_from(ms).unwrap_or(i64::MAX);
         Self(jiff::Timestamp::from_millisecond(ms).unwrap_or(jiff::Timestamp::MAX))
     }
 
-    /// Milliseconds since the Unix epoch; zero for instants before it.
+    /// Returns the milliseconds since the Unix epoch, or zero for an earlier instant.
     #[must_use]
     pub fn unix_ms(self) -> u64 {
         u64::try_from(self.0.as_millisecond()).unwrap_or(0)
@@ -34,7 +37,7 @@ impl FromStr for Instant {
     type Err = InvalidInstant;
 
     fn from_str(text: &str) -> Result<Self, InvalidInstant> {
-        // In a query the `+` of an offset arrives as a space.
+        // URL query decoding turns the `+` of an offset into a space.
         let with_plus =
             || text.rsplit_once(' ').and_then(|(time, offset)| format!("{time}+{offset}").parse().ok());
         let timestamp: jiff::Timestamp =

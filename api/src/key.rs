@@ -1,4 +1,4 @@
-//! Keys in JSON: text where they are UTF-8, base64 where they are not.
+//! Keys and their JSON encoding: a string if the key is valid UTF-8, and base64 otherwise.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 
-/// A key of the key-value family: any bytes. In JSON the member `key`, or `key_base64` if it is not UTF-8.
+/// A key in the key-value store: arbitrary bytes. In JSON it is the field `key`, or `key_base64` if it is not UTF-8.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Bytes);
 
@@ -26,13 +26,13 @@ impl Key {
         self.0
     }
 
-    /// The key as text, if it is text.
+    /// Returns the key as a string if it is valid UTF-8.
     #[must_use]
     pub fn as_str(&self) -> Option<&str> {
         std::str::from_utf8(&self.0).ok()
     }
 
-    /// The members `key` and `key_base64`, of which exactly one is set.
+    /// Returns the JSON fields `key` and `key_base64`, of which exactly one is set.
     pub(crate) fn to_members(&self) -> (Option<String>, Option<String>) {
         match self.as_str() {
             Some(text) => (Some(text.to_owned()), None),
@@ -40,10 +40,10 @@ impl Key {
         }
     }
 
-    /// The key from its two members. Both absent: `None`.
+    /// Decodes a key from the JSON fields `key` and `key_base64`. Returns `None` if both are absent.
     ///
     /// # Errors
-    /// Both present, or no base64.
+    /// Fails if both are present or the base64 is invalid.
     pub(crate) fn from_members(text: Option<String>, base64: Option<String>) -> Result<Option<Self>, String> {
         match (text, base64) {
             (None, None) => Ok(None),
@@ -52,12 +52,14 @@ impl Key {
                 Ok(bytes) => Ok(Some(Self(bytes.into()))),
                 Err(error) => Err(format!("key_base64 is not base64: {error}")),
             },
-            (Some(_), Some(_)) => Err("key and key_base64 exclude each other".to_owned()),
+            (Some(_), Some(_)) => Err("key and key_base64 are mutually exclusive".to_owned()),
         }
     }
 
+    /// Like [`Self::from_fields`], for a key that is required.
+    ///
     /// # Errors
-    /// Neither present, both present, or no base64.
+    /// Fails if neither or both fields are present, or the base64 is invalid.
     pub(crate) fn require(text: Option<String>, base64: Option<String>) -> Result<Self, String> {
         Self::from_members(text, base64)?.ok_or_else(|| "key is missing".to_owned())
     }

@@ -1,4 +1,4 @@
-//! Bodies of the key-value family.
+//! Response bodies for the key-value store.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -6,43 +6,53 @@ use serde_json::value::RawValue;
 use crate::value::{answered, exact};
 use crate::{Instant, Key, SessionId, Span, Value};
 
-/// A key with its value and history numbers: what a key-value read answers with `format=json`.
+/// A key with its value and revisions, as returned by a read with `format=json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(into = "EntryWire", try_from = "EntryWire")]
 pub struct Entry {
+    /// The key.
     pub key: Key,
-    /// Absent with `keys_only`.
+    /// The value. Absent with `keys_only`.
     pub value: Option<Value>,
-    /// Revision of the change that created the key.
+    /// The revision at which the key was created.
     pub create_revision: u64,
-    /// Revision of the last change of the key.
+    /// The revision at which the key was last changed.
     pub mod_revision: u64,
-    /// Number of changes since the key was created, from 1.
+    /// The number of writes to the key since it was created, starting at 1.
     pub version: u64,
-    /// The session the key lives with.
+    /// The session that the key is attached to, if any.
     pub session: Option<SessionId>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct EntryWire {
+    /// The key, if it is valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The key in base64, instead of `key`, if it is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
+    /// The value: a string for text, or embedded JSON for a JSON content type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<Box<RawValue>>,
+    /// The value in base64, instead of `value`, if it cannot be represented as text or embedded JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// The stored bytes, where `value` shows JSON without its line ends.
+    /// The exact stored bytes in base64. Only present if `value` is JSON that was reformatted to fit on one line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exact_base64: Option<String>,
+    /// The value's media type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// The revision at which the key was created.
     create_revision: u64,
+    /// The revision at which the key was last changed.
     mod_revision: u64,
+    /// The number of writes to the key since it was created, starting at 1.
     version: u64,
+    /// The session that the key is attached to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     session: Option<SessionId>,
 }
@@ -83,20 +93,22 @@ impl TryFrom<EntryWire> for Entry {
     }
 }
 
-/// A group of keys that share everything up to a delimiter: one folder of a list with `delimiter=/`.
+/// A common prefix of several keys up to a delimiter, like a directory in a list with `delimiter=/`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(into = "PrefixWire", try_from = "PrefixWire")]
 pub struct Prefix {
-    /// With the delimiter at its end.
+    /// The prefix, including the trailing delimiter.
     pub prefix: Key,
 }
 
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct PrefixWire {
+    /// The prefix, including the trailing delimiter, if it is valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     prefix: Option<String>,
+    /// The prefix in base64, instead of `prefix`, if it is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     prefix_base64: Option<String>,
 }
@@ -116,80 +128,93 @@ impl TryFrom<PrefixWire> for Prefix {
     }
 }
 
-/// One page of keys, in the order asked for.
+/// One page of keys, in the requested order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct KvList {
-    /// Empty with `count_only`.
+    /// The keys of this page. Empty with `count_only`.
     pub items: Vec<Entry>,
-    /// Folders, with `delimiter`. They count against `limit` and lie between the items in key order.
+    /// The common prefixes, if the request had a `delimiter`. They count toward `limit`, and are paged together with
+    /// `items` in key order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prefixes: Vec<Prefix>,
-    /// Number of keys in the whole range, with `count_only`.
+    /// The number of keys in the whole range. Only present with `count_only`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
-    /// Opaque; `null` on the last page. It pins the revision of the first page.
+    /// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
     #[serde(default)]
     pub next_cursor: Option<String>,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// One kept version of a key.
+/// One retained version of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct KvVersion {
-    /// Revision of the change.
+    /// The revision of the change.
     pub revision: u64,
+    /// The time of the change.
     pub time: Instant,
-    /// The key as the change left it; null for a delete.
+    /// The key after the change, or null if the change deleted it.
     pub entry: Option<Entry>,
 }
 
-/// `GET /v1/kv?key=K&history=true`: the versions of one key that are still kept, newest last.
+/// Response of `GET /v1/kv?key=K&history=true`: the retained versions of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct KvHistory {
+    /// The versions, newest last.
     pub items: Vec<KvVersion>,
-    /// Leads to the versions before these; `null` if none is kept.
+    /// A cursor for the preceding versions, or null if no older version is retained.
     #[serde(default)]
     pub next_cursor: Option<String>,
-    /// Changes up to this revision may be missing.
+    /// Changes up to this revision may be missing because they have been compacted.
     #[serde(default)]
     pub compact_revision: u64,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// Answer of a put.
+/// Response to a put.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(into = "PutWire", try_from = "PutWire")]
 pub struct Put {
+    /// The key.
     pub key: Key,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
-    /// 1 when the put created the key; 0 for a caller that may not read it.
+    /// The key's new version: 1 if the put created it, and 0 if the caller lacks permission to read the key.
     pub version: u64,
-    /// The session the key now lives with; with `ttl` a private one made by this put.
+    /// The session that the key is now attached to, if any. With `ttl`, it is a private session created by this put.
     pub session: Option<SessionId>,
-    /// How long the private session is good for.
+    /// Time until the private session expires. Absent if there is no private session.
     pub valid_for: Option<Span>,
-    /// What was there before, with `return=previous`.
+    /// The entry that was replaced. Only present with `return=previous`, and if the key existed.
     pub previous: Option<Entry>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct PutWire {
+    /// The key, if it is valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The key in base64, instead of `key`, if it is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
+    /// The revision at which the request was applied or read.
     revision: u64,
-    /// 1 when the put created the key; 0 for a caller that may not read it.
+    /// The key's new version: 1 if the put created it, and 0 if the caller lacks permission to read the key.
     version: u64,
+    /// The session that the key is now attached to, if any. With `ttl`, it is a private session created by this put.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     session: Option<SessionId>,
+    /// Time until the private session expires. Absent if there is no private session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     valid_for: Option<Span>,
+    /// The entry that was replaced. Only present with `return=previous`, and if the key existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     previous: Option<Entry>,
 }
@@ -212,14 +237,15 @@ impl TryFrom<PutWire> for Put {
     }
 }
 
-/// Answer of a delete, of one key or of a range.
+/// Response to deleting a key or a range of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Deleted {
-    /// How many keys were deleted; always 1 for a caller that may not read the key.
+    /// The number of keys deleted. It is always 1 if the caller lacks permission to read the key.
     pub deleted: u64,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
-    /// What was there before, with `return=previous` on one key.
+    /// The deleted entry. Only present when a single key is deleted with `return=previous`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Entry>,
 }

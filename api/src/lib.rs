@@ -1,10 +1,10 @@
-//! Wire types of the HTTP API, shared by the server and the Rust client.
+//! The wire types of Coracle's HTTP API, shared by the server and the Rust client.
 //!
-//! Rules that hold for every type here:
-//! - Answers are read tolerantly: a field this version does not know is ignored, so that `/v1` can grow.
-//! - Request bodies are read strictly: an unknown field is an error, so that a typo is never silent.
-//! - Integers are JSON numbers below 2^53; ids are strings; bytes are text where they can be ([`Value`]).
-//! - No type here depends on the store or on Raft: this crate is the border between inside and outside.
+//! All types follow these rules:
+//! - Unknown fields in responses are ignored, so that `/v1` can gain fields.
+//! - Unknown fields in request bodies are errors, so that typos are reported.
+//! - Integers are JSON numbers below 2^53, and IDs are strings. Bytes are sent as text where possible (see [`Value`]).
+//! - No type depends on the store or on Raft, because this crate is the boundary between the server and its clients.
 
 mod amount;
 pub mod auth;

@@ -1,10 +1,10 @@
-//! Bodies of the locks family.
+//! Request and response bodies for locks.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Instant, SessionId, Span};
 
-/// Alone or together with other readers.
+/// How a lock is held: `exclusive` (the default) by one session, or `shared` with other readers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -24,142 +24,166 @@ impl Mode {
     }
 }
 
-/// Answer of an acquire that got the lock (200).
+/// Response (200) to an acquire that was granted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Acquired {
+    /// The session that holds the lock.
     pub session: SessionId,
-    /// Fencing token: greater than that of every grant before it.
+    /// The fencing token. It is greater than those of all earlier grants.
     pub token: u64,
-    /// Time left of the session; count it from when the request was *sent*.
+    /// Time until the session expires unless it is renewed, counted from when the request was sent.
     pub valid_for: Span,
+    /// The lock mode: exclusive or shared.
     #[serde(default)]
     pub mode: Mode,
-    /// How many grants of this lock came before this one since it was last idle.
+    /// The number of earlier grants since the lock was last idle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordinal: Option<u64>,
-    /// How many releases end the hold, if more than one.
+    /// The number of releases needed to end the hold. Only present if it is more than one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
 }
 
-/// Answer of `POST /v1/locks` that got them all (200).
+/// Response (200) of `POST /v1/locks` when all the locks were granted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AcquiredMany {
+    /// The session that holds the lock.
     pub session: SessionId,
-    /// Time left of the session; count it from when the request was *sent*.
+    /// Time until the session expires unless it is renewed, counted from when the request was sent.
     pub valid_for: Span,
-    /// In the order of their names.
+    /// The granted locks, sorted by name.
     pub items: Vec<AcquiredOne>,
 }
 
-/// One of the locks that were got together.
+/// One of several locks that were acquired together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AcquiredOne {
+    /// The lock's name.
     pub name: String,
+    /// The fencing token. It is greater than those of all earlier grants.
     pub token: u64,
+    /// The lock mode: exclusive or shared.
     #[serde(default)]
     pub mode: Mode,
 }
 
-/// Answer of an acquire with `keep=true` whose wait ran out (202): the place in the line is kept.
+/// Response (202) to an acquire with `keep=true` whose wait timed out. The claim keeps its position in the wait queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Waiting {
+    /// The waiting session.
     pub session: SessionId,
-    /// The next in line is at 1.
+    /// The position in the wait queue. Position 1 is next.
     pub position: u64,
+    /// Time until the session expires unless it is renewed, counted from when the request was sent.
     pub valid_for: Span,
+    /// The holders and earlier waiters that block this claim.
     #[serde(default)]
     pub blockers: Vec<Blocker>,
-    /// Nothing is granted before this moment, to anybody.
+    /// If present, the lock is not granted to any client before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_until: Option<Instant>,
 }
 
-/// Who stands in the way of an acquire: a member of 202 and of the problem `lock_held`.
+/// A holder or earlier waiter that blocks an acquire. Listed in 202 responses and in the error `lock_held`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Blocker {
+    /// The blocking session.
     pub session: SessionId,
+    /// Free-form text with which the client identified itself, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// Of one that holds; one without is ahead in the line.
+    /// The fencing token, if the blocker is a holder. Absent if it is a waiter further ahead in the wait queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
+    /// When the blocker was granted its claim or started waiting.
     pub since: Instant,
+    /// Time until the session expires. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_for: Option<Span>,
-    /// Of a lock.
+    /// The blocker's mode. Only present for a lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
-    /// Of a semaphore.
+    /// The blocker's number of permits. Only present for a semaphore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permits: Option<u64>,
 }
 
-/// Answer of a release.
+/// Response to a release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Released {
-    /// Sessions that got the lock by it.
+    /// The sessions that were granted the lock as a result.
     #[serde(default)]
     pub released_to: Vec<SessionId>,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
-    /// It is still held: so many releases are to come.
+    /// The number of releases still needed. Only present if the lock remains held.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
 }
 
-/// Answer of a renewal or transfer of a lock.
+/// Response to renewing or transferring a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Renewed {
+    /// Time until the session expires unless it is renewed, counted from when the request was sent.
     pub valid_for: Span,
+    /// The fencing token of the hold.
     pub token: u64,
 }
 
-/// Answer of `DELETE /v1/locks/{n}`.
+/// Response of `DELETE /v1/locks/{name}`, which breaks a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Broken {
-    /// Those who held it until now, at most 500; their tokens are dead.
+    /// The previous holders, at most 500. Their fencing tokens are no longer valid.
     pub broken: Vec<Holder>,
-    /// More held it than are listed.
+    /// True if `broken` is truncated.
     #[serde(default, skip_serializing_if = "is_false")]
     pub more: bool,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// One current grant.
+/// A current holder of a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Holder {
+    /// The session that holds the lock.
     pub session: SessionId,
+    /// Free-form text with which the client identified itself, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// What the claim says of itself.
+    /// The claim's free-form description, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// The fencing token. It is greater than those of all earlier grants.
     pub token: u64,
+    /// The lock mode: exclusive or shared.
     #[serde(default)]
     pub mode: Mode,
+    /// When the lock was granted.
     pub since: Instant,
+    /// Time until the session expires. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_for: Option<Span>,
-    /// How many times the session acquired it without releasing.
+    /// The number of times that the session has acquired the lock without releasing it.
     #[serde(default = "one")]
     pub count: u64,
+    /// The number of earlier grants since the lock was last idle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordinal: Option<u64>,
-    /// It has lasted longer than `max_hold`.
+    /// True if the lock has been held for longer than its `max_hold`.
     #[serde(default, skip_serializing_if = "is_false")]
     pub overdue: bool,
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde asks by reference")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
 pub(crate) fn is_false(flag: &bool) -> bool {
     !flag
 }
@@ -168,87 +192,99 @@ fn one() -> u64 {
     1
 }
 
-/// One place in the line.
+/// A claim in a lock's wait queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Waiter {
+    /// The waiting session.
     pub session: SessionId,
+    /// Free-form text with which the client identified itself, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// What the claim says of itself.
+    /// The claim's free-form description, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// The lock mode: exclusive or shared.
     #[serde(default)]
     pub mode: Mode,
+    /// When the claim started waiting.
     pub since: Instant,
+    /// The position in the wait queue. Position 1 is next.
     pub position: u64,
 }
 
-/// A lock as `GET /v1/locks/{n}` shows it.
+/// Response of `GET /v1/locks/{name}`: the current state of a lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Lock {
+    /// The lock's name.
     pub name: String,
-    /// At most 1000.
+    /// The current holders, at most 1000.
     #[serde(default)]
     pub holders: Vec<Holder>,
-    /// More hold it than are listed.
+    /// True if `holders` is truncated.
     #[serde(default, skip_serializing_if = "is_false")]
     pub more_holders: bool,
-    /// In the order in which they will be granted.
+    /// The waiters, in the order in which they will be granted the lock.
     #[serde(default)]
     pub waiters: Vec<Waiter>,
-    /// How many wait in all, if more than are listed here.
+    /// The total number of waiters. Only present if `waiters` is truncated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<u64>,
+    /// The lock's configuration, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<LockConfig>,
-    /// Nothing is granted before this moment.
+    /// If present, the lock is not granted to any client before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_until: Option<Instant>,
 }
 
-/// One step of a cycle: a member of the problem `would_deadlock`.
+/// One edge of a wait cycle, listed in the error `would_deadlock`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WaitsFor {
+    /// The waiting session.
     pub session: SessionId,
+    /// Free-form text with which the client identified itself, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// The lock it waits for, which the session of the next step holds or will get first.
+    /// The lock that this session waits for. The next session in the cycle holds it or is ahead in its wait queue.
     pub lock: String,
 }
 
-/// Body of `PUT /v1/locks/{n}`.
+/// Body of `PUT /v1/locks/{name}`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct LockConfig {
-    /// How long the lock stays closed after a holder expired, 0 to 60 s.
+    /// How long the lock is unavailable after a holder's session expires: 0 to 60 seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lock_delay: Option<Span>,
-    /// A hold that lasts longer is reported as overdue; it stays.
+    /// A hold that lasts longer than this is reported as overdue, but is not released.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_hold: Option<Span>,
-    /// After an exclusive hold that was shorter the lock stays closed until it would have been so long.
+    /// If an exclusive hold ends sooner than this, the lock is unavailable for the rest of this duration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_hold: Option<Span>,
 }
 
-/// One lock of a multi-acquire.
+/// One lock in a request that acquires several.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LockRef {
+    /// The lock's name.
     pub name: String,
+    /// The lock mode: exclusive or shared.
     #[serde(default)]
     pub mode: Mode,
 }
 
-/// Body of `POST /v1/locks`: all of them at once or none.
+/// Body of `POST /v1/locks`, which acquires several locks atomically: all or none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct AcquireMany {
+    /// The locks to acquire.
     pub items: Vec<LockRef>,
 }

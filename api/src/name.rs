@@ -1,13 +1,15 @@
-//! The one spelling of names that look alike.
+//! Normalizes names, so that names that look identical refer to the same object.
 //!
-//! Stored names depend on these rules: they cannot change. Case, and like letters of different scripts, stay apart.
+//! These rules can never change, because stored names depend on them. Names that differ in case, or in look-alike
+//! letters from different scripts, remain distinct.
 
 use std::borrow::Cow;
 
 use unicode_normalization::UnicodeNormalization;
 
-/// In NFC, without invisible characters and without space around it.
+/// Normalizes `name` to NFC, and removes invisible characters and surrounding spaces.
 #[must_use]
+#[doc(alias = "normalize")]
 pub fn fold(name: &str) -> Cow<'_, str> {
     match fold_prefix(name) {
         Cow::Borrowed(name) => name.trim_end_matches(' ').into(),
@@ -15,8 +17,9 @@ pub fn fold(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// The same for the beginning of a name, which may end with a space.
+/// Like [`fold`], for a name prefix. Trailing spaces are kept.
 #[must_use]
+#[doc(alias = "normalize_prefix")]
 pub fn fold_prefix(prefix: &str) -> Cow<'_, str> {
     if prefix.is_ascii() {
         return prefix.trim_start_matches(' ').into();
@@ -33,13 +36,15 @@ pub fn fold_prefix(prefix: &str) -> Cow<'_, str> {
     visible.skip_while(|it| *it == ' ').nfc().collect::<String>().into()
 }
 
-/// Whether a server that was `given` a name may have `answered` with the other.
+/// Returns whether `answered`, a name in a response, refers to the name `given` in the request, either unchanged or
+/// normalized.
 #[must_use]
+#[doc(alias = "matches")]
 pub fn answers(given: &str, answered: &str) -> bool {
     given == answered || fold(given) == answered
 }
 
-/// Unicode's `Default_Ignorable_Code_Point`.
+/// Returns whether the character has the Unicode property `Default_Ignorable_Code_Point`.
 fn is_invisible(it: char) -> bool {
     matches!(u32::from(it),
         0xad | 0x34f | 0x61c | 0x115f | 0x1160 | 0x17b4 | 0x17b5 | 0x180b..=0x180f | 0x200b..=0x200f | 0x202a..=0x202e
@@ -47,7 +52,8 @@ fn is_invisible(it: char) -> bool {
         | 0x1_d173..=0x1_d17a | 0xe_0000..=0xe_0fff)
 }
 
-/// Joiners change the look of Arabic and Indic letters; they, selectors and tags that of emoji.
+/// Returns whether an invisible character changes how the preceding one is rendered. Joiners do so for Arabic and Indic
+/// letters. Joiners, variation selectors and tags do so for emoji.
 fn shapes(before: char, it: char) -> bool {
     match u32::from(before) {
         0x600..=0xdff => matches!(it, '\u{200c}' | '\u{200d}'),

@@ -1,4 +1,4 @@
-//! Pages of lists.
+//! The response body of paginated lists.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,15 +6,16 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "{T}Page"))]
 pub struct Page<T> {
+    /// The items of this page.
     pub items: Vec<T>,
-    /// Opaque; `null` on the last page. It pins the revision of the first page.
+    /// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
     #[serde(default = "none")]
     pub next_cursor: Option<String>,
-    /// The revision that all pages of this list show.
+    /// The revision at which all pages of this list are read.
     pub revision: u64,
 }
 
-// `#[serde(default)]` alone would ask for `T: Default`.
+// A plain `#[serde(default)]` would require `T: Default`.
 fn none() -> Option<String> {
     None
 }

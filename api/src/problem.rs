@@ -1,4 +1,4 @@
-//! Problems: what every failed request is answered with (`application/problem+json`, RFC 9457).
+//! The error response of every failed request, called a *problem* (`application/problem+json`, RFC 9457).
 
 use std::fmt;
 
@@ -11,41 +11,49 @@ use crate::{Code, Effect, Retry};
 /// Media type of a [`Problem`].
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
-/// A failed request: what went wrong, whether it had an effect, what to do about it.
+/// An error response: what failed, whether the request may have been applied, and whether to retry.
 ///
-/// Reading is tolerant: anything missing or of the wrong shape falls back to what the code (or the HTTP
-/// status, see [`Problem::parse`]) implies.
+/// Parsing is lenient. A missing or malformed field falls back to the default for the code, or for the HTTP status (see
+/// [`Problem::parse`]).
 #[derive(Debug, Clone, PartialEq)]
+#[doc(alias("error response", "ApiError"))]
 pub struct Problem {
+    /// Identifies the error.
     pub code: Code,
     /// HTTP status, 400..=599.
     pub status: u16,
+    /// A short, fixed summary of the code.
     pub title: String,
+    /// Whether and how to retry.
     pub retry: Retry,
+    /// Whether the request may have been applied.
     pub effect: Effect,
-    /// One sentence with the variables last as `key=value`.
+    /// A human-readable description, followed by the relevant values as `key=value` pairs.
     pub detail: String,
-    /// `/requests/{id}`: where to look in the logs.
+    /// `/requests/{id}`, where the ID identifies the request in the node's log.
     pub instance: Option<String>,
-    /// Store revision that the refusal was decided at.
+    /// The revision at which the request was rejected.
     pub revision: Option<u64>,
-    /// Every value named in `detail`, as a member of its own, such as `limit`, `blockers`, `current_revision`.
+    /// Each value named in `detail` as a separate JSON field, such as `limit`, `blockers` or `current_revision`.
     pub extra: Map<String, Value>,
 }
 
-/// One invalid argument: an item of the member `errors` of `invalid_argument`.
+/// One invalid argument, listed in the field `errors` of an `invalid_argument` error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InvalidField {
-    /// `query`, `header`, `path` or `body`.
+    /// The argument's location: `query`, `header`, `path` or `body`.
     #[serde(rename = "in")]
+    #[doc(alias = "location")]
     pub place: String,
+    /// The argument's name.
     pub name: String,
+    /// Why the argument is invalid.
     pub detail: String,
 }
 
 impl Problem {
-    /// A problem with everything that the code implies.
+    /// Creates a problem with the status, title, retry advice and effect of `code`.
     #[must_use]
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         Self {
@@ -61,7 +69,7 @@ impl Problem {
         }
     }
 
-    /// `invalid_argument` naming one argument.
+    /// Creates an `invalid_argument` problem for the argument `name`. `place` is `query`, `header`, `path` or `body`.
     #[must_use]
     pub fn invalid(place: &str, name: &str, detail: impl Into<String>) -> Self {
         let detail = detail.into();
@@ -70,8 +78,8 @@ impl Problem {
             .with("errors", vec![field])
     }
 
-    /// Add the member `name`. A value that cannot be JSON becomes `null`; names of the standard members are
-    /// ignored, they have their own fields.
+    /// Adds the extra field `name`. A value that cannot be serialized becomes `null`. The names of standard fields,
+    /// such as `status`, are ignored.
     #[must_use]
     pub fn with(mut self, name: &str, value: impl Serialize) -> Self {
         if !STANDARD.contains(&name) {
@@ -102,14 +110,14 @@ impl Problem {
         }
     }
 
-    /// `/problems/lock_held`
+    /// Returns the problem's `type`, such as `/problems/lock_held`.
     #[must_use]
     pub fn type_uri(&self) -> String {
         format!("/problems/{}", self.code_name())
     }
 
-    /// The problem in an error answer of any server: a body that is no problem (a proxy's page, an empty
-    /// body) becomes [`Code::Unrecognised`] with the first 200 characters of the body as detail.
+    /// Parses the body of an error response. A body that is not a problem, such as a proxy's error page or an empty
+    /// body, becomes [`Code::Unrecognised`] with the first 200 characters of the body in `detail`.
     #[must_use]
     pub fn parse(status: u16, body: &[u8]) -> Self {
         if let Ok(members) = serde_json::from_slice::<Map<String, Value>>(body)
@@ -145,7 +153,7 @@ impl Problem {
             members.remove("retry").and_then(|v| serde_json::from_value(v).ok()).unwrap_or(problem.retry);
         problem.effect =
             members.remove("effect").and_then(|v| serde_json::from_value(v).ok()).unwrap_or(problem.effect);
-        // An unknown code stays readable: it is kept where the extra members are.
+        // Keep an unknown code among the extra fields, where `code_name` finds it.
         members.retain(|name, _| {
             !STANDARD.contains(&name.as_str()) || (name == "code" && code == Code::Unrecognised)
         });
@@ -157,7 +165,8 @@ impl Problem {
 const STANDARD: [&str; 9] =
     ["type", "title", "status", "code", "retry", "effect", "detail", "instance", "revision"];
 
-/// What an answer without a code tells. With 502–504 a proxy says that the node behind it fails, which may hide an effect.
+/// Infers the retry advice and effect of a response without a known code. With 502 to 504, a proxy reports that the
+/// node behind it failed, possibly after applying the request.
 fn implied_by_status(status: u16) -> (Retry, Effect) {
     match status {
         429 => (Retry::SameRequest, Effect::None),

@@ -1,4 +1,4 @@
-//! Bodies of the queues family: how a queue is configured and stands, and what its verbs answer.
+//! Request and response bodies for queues: configuration, status and the results of operations.
 
 mod barrier;
 mod message;
@@ -10,28 +10,31 @@ pub use message::{DeadLetter, Message, MessageRole, MessageState, Send, SendMany
 
 use crate::{Instant, Overflow, SessionId, Settled, Span};
 
-/// In which order messages are delivered.
+/// The order in which a queue delivers messages. The default is `fifo`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum QueueKind {
-    /// In the order of the sends.
+    /// In the order in which they were sent.
     #[default]
     Fifo,
-    /// The highest priority first.
+    /// Highest priority first.
     Priority,
-    /// Items gather until a condition holds.
+    /// A barrier queue: items are held until a condition is met, then released together.
     Barrier,
 }
 
-/// The delay after the n-th failed delivery: `min` times `factor` to the n-1, at most `max`.
+/// Exponential backoff for redelivery. The delay after the n-th failed delivery is `min * factor^(n-1)`, capped at
+/// `max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct QueueBackoff {
+    /// The delay after the first failed delivery.
     pub min: Span,
+    /// The maximum delay.
     pub max: Span,
-    /// 1 to 10.
+    /// The multiplier: 1 to 10, default 2.
     #[serde(default = "two")]
     pub factor: u32,
 }
@@ -40,155 +43,179 @@ fn two() -> u32 {
     2
 }
 
-/// Configuration of a queue: `PUT /v1/queues/{name}`. What is left out is as in a queue that nobody configured.
+/// A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct QueueConfig {
+    /// The delivery order. The default is `fifo`.
     pub kind: QueueKind,
-    /// From a delivery until the message is visible again: 1 s to 366 d, default 30 s.
+    /// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366 days,
+    /// default 30 seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub visibility: Option<Span>,
-    /// Failed deliveries that make a dead letter: 0 (never) to 1000, default 5.
+    /// The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_deliveries: Option<u32>,
-    /// The queue of the dead letters; default the queue's name with `.dead`.
+    /// The name of the dead-letter queue. The default is this queue's name followed by `.dead`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<String>,
-    /// None unless configured: a failed message is ready at once.
+    /// The backoff after a failed delivery. If absent, the message is ready again immediately.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<QueueBackoff>,
-    /// Messages older than this are counted as `dropped` and go, default 14 d. A `delay` must be shorter.
+    /// Messages older than this are removed and counted as `dropped`. The default is 14 days. A message's `delay` must
+    /// be shorter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retention: Option<Span>,
-    /// Messages in all, those in flight included; as many as the quota allows unless configured.
+    /// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_length: Option<u64>,
-    /// Of `max_length`: `reject` unless configured.
+    /// What happens to a new message when `max_length` is reached. The default is `reject`.
     pub overflow: Overflow,
-    /// How long a `dedup_id` is known, default 5 m.
+    /// How long a `dedup_id` is remembered. The default is 5 minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dedup_window: Option<Span>,
-    /// One consumer session at a time.
+    /// Whether only one consumer session may receive at a time.
     pub single_active: bool,
+    /// Whether delivery is paused.
     pub paused: bool,
-    /// Of a queue of kind `barrier`, and only there.
+    /// The release condition and delivery mode. Only for a queue of kind `barrier`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub barrier: Option<Barrier>,
 }
 
-/// A queue: `GET /v1/queues/{name}`.
+/// Response of `GET /v1/queues/{name}`: the current state of a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Queue {
+    /// The queue's name.
     pub name: String,
-    /// In force, whole.
+    /// The effective configuration, including defaults.
     pub config: QueueConfig,
-    /// Somebody configured it, so it stays when it is empty.
+    /// Whether the queue was configured explicitly. A configured queue continues to exist when it is empty.
     pub configured: bool,
-    /// Messages in all.
+    /// The total number of messages.
     pub length: u64,
-    /// Messages that the next receiver may have.
+    /// The number of messages ready for delivery.
     pub ready: u64,
-    /// Behind another of their group.
+    /// The number of messages waiting behind another message of their group.
     pub blocked: u64,
+    /// The number of messages whose delay has not elapsed.
     pub delayed: u64,
+    /// The number of messages delivered but not yet acknowledged.
     pub in_flight: u64,
-    /// Items of a barrier queue that are not for receivers, or not yet.
+    /// The number of barrier queue items that are not, or not yet, available to receivers.
     #[serde(default)]
     pub held: u64,
-    /// Dead letters, in `dead_letter`.
+    /// The number of messages in the dead-letter queue.
     pub dead: u64,
+    /// The name of the dead-letter queue, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<String>,
-    /// Messages that went without a dead letter: past their `ttl` or the `retention`. Absent if none did.
+    /// The number of messages removed without becoming dead letters, because their `ttl` or the `retention` passed.
+    /// Absent if 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dropped: Option<u64>,
-    /// Of the messages' values.
+    /// The total size of the message values, in bytes.
     pub bytes: u64,
-    /// Receivers in line.
+    /// The number of waiting receivers.
     pub waiting: u64,
-    /// When the oldest message that is still there was sent, and how long ago that is.
+    /// When the oldest remaining message was sent. Absent if the queue is empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest: Option<Instant>,
+    /// The age of the oldest remaining message. Absent if the queue is empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_age: Option<Span>,
-    /// The one consumer of a queue with `single_active`.
+    /// The active consumer's session, if the queue is `single_active` and has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<SessionId>,
-    /// The line of receivers, the first 100; absent in lists of queues.
+    /// The first 100 waiting receivers. Absent in a list of queues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumers: Option<Vec<Consumer>>,
-    /// The generation of a barrier queue that fills.
+    /// For a barrier queue: the generation that is collecting items.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filling: Option<Filling>,
-    /// The generation of a barrier queue that is delivered.
+    /// For a barrier queue: the released generation that is being delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draining: Option<Draining>,
-    /// Released generations that wait for their turn.
+    /// For a barrier queue: the number of released generations that are waiting to be delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generations_waiting: Option<u64>,
 }
 
-/// A receiver in line.
+/// A receiver that is waiting for messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueConsumer"))]
 pub struct Consumer {
+    /// The receiver's session.
     pub session: SessionId,
+    /// When the receiver started waiting.
     pub since: Instant,
+    /// The maximum number of messages that it requested.
     pub max: u32,
 }
 
-/// Answer of a send.
+/// Response to sending one message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueSent"))]
 pub struct Sent {
+    /// The message's ID.
     pub id: String,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
-    /// It had been sent before: this is the first one.
+    /// True if the message had already been sent. `id` then refers to the original message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The generation it belongs to, in a barrier queue.
+    /// The generation that the item belongs to. Only present for a barrier queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// With `wait`, once the generation is released: which of 0..size it is.
+    /// The item's index in its generation, starting at 0. Only present with `wait`, once the generation is released.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordinal: Option<u64>,
+    /// The number of items in the generation. Only present with `wait`, once the generation is released.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
-    /// With `wait` and `delivery=self`: what the producer acknowledges.
+    /// The receipt with which the producer acknowledges the item. Only present with `wait` and `delivery=self`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<String>,
-    /// Of an item of a barrier queue: it goes with this session, unless its generation is released before.
+    /// The session that a barrier queue item is attached to, if any. The item is withdrawn if the session ends before
+    /// the release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionId>,
+    /// Time until `session` expires unless it is renewed. Absent if there is no session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_for: Option<Span>,
 }
 
-/// Answer of a send of several messages, in their order.
+/// Response to sending a batch of messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueSentMany"))]
 pub struct SentMany {
+    /// One result per message, in request order.
     pub items: Vec<SentItem>,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
+/// The result for one message of a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueSentItem"))]
 pub struct SentItem {
+    /// The message's ID.
     pub id: String,
+    /// True if the message had already been sent. `id` then refers to the original message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
+    /// The generation that the item belongs to. Only present for a barrier queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
 }
 
-/// Answer of a send: of one message, or of several (`batch=true`).
+/// Response to sending one message, or several with `batch=true`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueSentOneOrMany"))]
@@ -198,63 +225,72 @@ pub enum SentOneOrMany {
     Many(SentMany),
 }
 
-/// Answer of a receive. Nothing to be had is an empty list.
+/// Response to a receive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueReceived"))]
 pub struct Received {
+    /// The delivered messages. Empty if none were available.
     pub items: Vec<Message>,
-    /// What became of the `acks` of the request.
+    /// The results for the request's `acks`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acks: Vec<Settled>,
-    /// The session the deliveries depend on, if there is one, and how long it is good for.
+    /// The session that the deliveries are attached to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionId>,
+    /// Time until `session` expires unless it is renewed. Absent if there is no session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_for: Option<Span>,
-    /// The generation that the items are, in a barrier queue with `delivery=broadcast`.
+    /// The generation that the items belong to. Only present for a barrier queue with `delivery=broadcast`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// The generation has more: `GET /v1/queues/{name}/messages?generation=N`.
+    /// True if the generation has more items. Read them from `GET /v1/queues/{name}/messages?generation=N`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// Answer of purge and redrive: how many messages it was.
+/// Response to a purge or redrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueCount"))]
 pub struct Count {
+    /// The number of messages affected.
     pub count: u64,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// Answer of open, close and break.
+/// Response of `open`, `close` and `break` on a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueControlled"))]
 pub struct Controlled {
+    /// Whether delivery is paused.
     pub paused: bool,
-    /// The generation that was signalled, opened or broken.
+    /// For a barrier queue: the generation that was signalled, opened or broken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// It is released by this.
+    /// Whether this request released the generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub released: Option<bool>,
-    /// Its items.
+    /// The number of items in the generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// Answer of a transfer.
+/// Response to transferring a `single_active` queue to another consumer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueConsuming"))]
 pub struct Consuming {
-    /// The one consumer now.
+    /// The session of the new active consumer.
     pub consumer: SessionId,
+    /// Time until the session expires unless it is renewed, counted from when the request was sent.
     pub valid_for: Span,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }

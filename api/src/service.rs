@@ -1,4 +1,4 @@
-//! Services: instances, their settings, and who is picked.
+//! Request and response bodies for service discovery: instances, service settings and picks.
 
 use std::collections::BTreeMap;
 
@@ -6,23 +6,23 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Instant, SessionId, Span};
 
-/// A part of the whole, 0 to 1 with three decimals: a load, a threshold.
+/// A number from 0 to 1 with three decimal places, such as a load or a threshold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ratio(u16);
 
-/// The text or number is no part of a whole.
+/// The error for a value that is not a valid [`Ratio`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a number from 0 to 1 with at most three decimals")]
+#[error("expected a number from 0 to 1 with at most three decimal places")]
 pub struct InvalidRatio;
 
 impl Ratio {
-    /// In thousandths; `None` above 1000.
+    /// Returns `None` if `thousandths` exceeds 1000.
     #[must_use]
     pub const fn from_thousandths(thousandths: u16) -> Option<Self> {
         if thousandths <= 1000 { Some(Self(thousandths)) } else { None }
     }
 
-    /// The nearest; `None` below 0, above 1 and for what is no number.
+    /// Rounds to the nearest thousandth. Returns `None` for NaN and for numbers outside 0 to 1.
     #[must_use]
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 to 1000 after the check")]
     pub fn from_f64(number: f64) -> Option<Self> {
@@ -44,7 +44,7 @@ impl std::fmt::Display for Ratio {
 impl std::str::FromStr for Ratio {
     type Err = InvalidRatio;
 
-    /// Digits with at most one point: `0`, `1`, `0.75`, `.5`.
+    /// Parses digits with at most one decimal point, such as `0`, `1`, `0.75` or `.5`.
     fn from_str(text: &str) -> Result<Self, InvalidRatio> {
         let (whole, decimals) = text.split_once('.').unwrap_or((text, ""));
         let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -73,7 +73,7 @@ impl<'de> Deserialize<'de> for Ratio {
     }
 }
 
-/// How an instance does.
+/// The health status of a service instance.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -82,17 +82,17 @@ pub enum Status {
     Starting,
     #[default]
     Passing,
-    /// Works, but wants to be looked at.
+    /// Working, but needs attention.
     Warning,
     Critical,
-    /// On its way out.
+    /// About to be removed.
     Draining,
-    /// Taken out by its operator.
+    /// Taken out of service by an operator.
     Maintenance,
 }
 
 impl Status {
-    /// All of them, with their words.
+    /// Every status with its name in the API.
     pub const WORDS: [(&str, Self); 6] = [
         ("starting", Self::Starting),
         ("passing", Self::Passing),
@@ -102,53 +102,59 @@ impl Status {
         ("maintenance", Self::Maintenance),
     ];
 
-    /// `passing`
+    /// Returns the name in the API, such as `passing`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         Self::WORDS.iter().find(|(_, status)| *status == self).map_or("", |(word, _)| word)
     }
 }
 
-/// What keeps an instance alive.
+/// What keeps an instance registered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Liveness {
-    /// It stays until it is deregistered.
+    /// The instance stays until it is deregistered.
     #[default]
     Permanent,
-    /// A session of its owner.
+    /// The instance is attached to a session of its owner.
     Session,
-    /// Its own time to live, renewed by itself.
+    /// The instance has its own TTL, which it must renew.
     Ttl,
 }
 
-/// Body of `PUT /v1/services/{service}/instances/{id}`: what an instance says of itself.
+/// Body of `PUT /v1/services/{service}/instances/{id}`, which registers an instance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Registration {
-    /// Host name or IP address.
+    /// The host name or IP address.
     pub address: String,
+    /// The main port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// Further ports by name.
+    /// Additional ports, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ports: BTreeMap<String, u16>,
+    /// The URL scheme, such as `http`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheme: Option<String>,
+    /// The instance's application-defined version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The instance's zone, which a pick can prefer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// Share of the traffic, 0 to 1000; 100 if absent, 0 gets none.
+    /// The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weight: Option<u16>,
+    /// Application-defined tags.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
+    /// Application-defined metadata.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub meta: BTreeMap<String, String>,
-    /// `passing` if absent.
+    /// The initial health status. The default is `passing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<Status>,
 }
@@ -157,69 +163,85 @@ pub struct Registration {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Instance {
+    /// The instance's ID within its service.
     pub id: String,
-    /// Revision of its registration: rises when it registers again.
+    /// The revision of the registration. It increases when the instance registers again.
     pub generation: u64,
+    /// The host name or IP address.
     pub address: String,
+    /// The main port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
+    /// Additional ports, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ports: BTreeMap<String, u16>,
+    /// The URL scheme, such as `http`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheme: Option<String>,
+    /// The instance's application-defined version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The instance's zone, which a pick can prefer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
+    /// The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic.
     pub weight: u16,
+    /// Application-defined tags.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
+    /// Application-defined metadata.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub meta: BTreeMap<String, String>,
-    /// Everything considered: `critical` if its liveness ended, whatever it said of itself.
+    /// The effective status: `critical` if the session or TTL has expired, regardless of what the instance reported.
     pub status: Status,
+    /// The load that the instance last reported, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<Ratio>,
+    /// What keeps the instance registered.
     pub liveness: Liveness,
+    /// The session that the instance is attached to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionId>,
+    /// The instance's time to live, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Span>,
-    /// Time left, where it was asked for; count it from when the request was *sent*.
+    /// Time until the instance expires, if that was requested. Count it from when the request was sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_for: Option<Span>,
+    /// When the instance was registered.
     pub registered: Instant,
-    /// Since when it could be called.
+    /// Since when the instance has been available for calls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub up_since: Option<Instant>,
+    /// When the ejection ends. Only present if the instance is ejected because of reported errors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ejected_until: Option<Instant>,
-    /// When its liveness ended.
+    /// When the instance's session or TTL expired. Absent if it has not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Instant>,
-    /// When it will be removed.
+    /// When the instance will be removed. Absent if no removal is scheduled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaves: Option<Instant>,
-    /// For people, in the answer of a registration that is permanent and did not ask for that.
+    /// A human-readable warning in the response to a registration that is permanent without having requested it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
 
 impl Instance {
-    /// `10.0.0.7:8080`, `[::1]:8080`, or the bare address if it has no port.
+    /// Returns `host:port`, such as `10.0.0.7:8080` or `[::1]:8080`, or only the address if there is no port.
     #[must_use]
     pub fn authority(&self) -> String {
         authority(&self.address, self.port)
     }
 
-    /// Whether it should be called: passing or warning, and not ejected.
+    /// Returns whether the instance should receive calls: its status is passing or warning, and it is not ejected.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         matches!(self.status, Status::Passing | Status::Warning) && self.ejected_until.is_none()
     }
 }
 
-/// An address with its port, as it stands in a URL.
+/// Formats an address and port as the authority of a URL.
 #[must_use]
 pub fn authority(address: &str, port: Option<u16>) -> String {
     match port {
@@ -229,94 +251,108 @@ pub fn authority(address: &str, port: Option<u16>) -> String {
     }
 }
 
-/// Body of `PUT /v1/services/{service}`: how a service is run. What is absent is as always.
+/// A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct ServiceConfig {
-    /// If a smaller part of the instances is healthy, all are returned; 0 if absent: never.
+    /// If the healthy fraction of the instances is below this threshold, all instances are returned. The default of 0
+    /// disables this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protect: Option<Ratio>,
-    /// How long an instance that lost its liveness is shown as critical before it goes; 60 s if absent.
+    /// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is 60
+    /// seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deregister_after: Option<Span>,
-    /// A new instance gets its full share after this long; 0 if absent: at once.
+    /// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slow_start: Option<Span>,
-    /// So many reported errors in a row eject an instance; 2 if absent, 0 is never.
+    /// The number of consecutive reported errors that eject an instance. The default is 2, and 0 disables ejection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eject_errors: Option<u16>,
-    /// For how long; 30 s if absent.
+    /// How long an ejection lasts. The default is 30 seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eject_for: Option<Span>,
 }
 
-/// A service in a list.
+/// A summary of a service, as returned in a list of services.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Service {
+    /// The service's name.
     pub name: String,
+    /// The number of registered instances.
     pub instances: u64,
-    /// Passing or warning, and not ejected.
+    /// The number of instances that are passing or warning, and not ejected.
     pub healthy: u64,
+    /// The number of ejected instances.
     pub ejected: u64,
-    /// Instances that keep their status though their process may be dead. Absent if there are none.
+    /// The number of permanent instances, which keep their status even if their process has died. Absent if 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permanent: Option<u64>,
-    /// Its settings, if they were made.
+    /// The service's configuration, if one was set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<ServiceConfig>,
 }
 
-/// `GET /v1/services/{service}`: the instances, all that the filters admit.
+/// Response of `GET /v1/services/{service}`: the instances of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ServiceInstances {
+    /// The service's name.
     pub name: String,
+    /// The service's configuration, if one was set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<ServiceConfig>,
-    /// Healthy ones among those that the other filters admit.
+    /// The number of healthy instances among those that match the other filters.
     pub healthy: u64,
-    /// So few are healthy (`protect`) that all are returned, also where only healthy ones were asked for.
+    /// True if so few instances are healthy (see `protect`) that all are returned, even if only healthy ones were
+    /// requested.
     pub degraded: bool,
+    /// The instances that match the filters.
     pub items: Vec<Instance>,
-    /// For people, if some of them are permanent.
+    /// A human-readable warning, present if some instances are permanent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// `GET /v1/services/{service}/pick`
+/// Response of `GET /v1/services/{service}/pick`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Picked {
-    /// At least one.
+    /// The selected instances. There is at least one.
     pub items: Vec<Instance>,
-    /// Nobody was healthy, or too few were: these are the best there are.
+    /// True if no or too few instances were healthy, so that these are only the best available.
     pub degraded: bool,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// Answer of a renewal.
+/// Response to renewing an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceRenewed {
-    /// Time left; count it from when the request was *sent*. Absent if the instance is permanent.
+    /// Time until the instance expires, counted from when the request was sent. Absent for a permanent instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_for: Option<Span>,
+    /// The revision of the registration. It increases when the instance registers again.
     pub generation: u64,
-    /// As the cluster sees it: `draining` says that somebody wants it to go.
+    /// The status recorded in the cluster. `draining` means that the instance has been asked to shut down.
     pub status: Status,
-    /// When it will be removed.
+    /// When the instance will be removed. Absent if no removal is scheduled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaves: Option<Instant>,
 }
 
-/// One element of Prometheus' HTTP service discovery (`format=prometheus`).
+/// One target group for Prometheus HTTP service discovery (`format=prometheus`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PrometheusGroup {
+    /// The addresses to scrape.
     pub targets: Vec<String>,
+    /// The labels of these targets.
     pub labels: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,4 @@
-//! Bodies of the sessions family.
+//! Request and response bodies for sessions.
 
 use std::collections::BTreeMap;
 
@@ -6,27 +6,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Instant, Mode, SessionId, Span};
 
-/// What expiry or close does to the keys of a session.
+/// What happens to a session's keys when it expires or is closed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum OnExpire {
-    /// Keys stay, claims are released.
+    /// The keys are kept, and the claims are released.
     Release,
-    /// Keys are deleted, claims are released.
+    /// The keys are deleted, and the claims are released.
     #[default]
     Delete,
 }
 
-/// Whether a session is alive.
+/// The liveness state of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SessionState {
     Active,
-    /// Two thirds of the ttl passed without a renewal.
+    /// Two thirds of the TTL have passed without a renewal.
     Suspect,
-    /// Alive, but its progress has not moved for its `stall_after`.
+    /// The session is alive, but its progress has not changed for `stall_after`.
     Stalled,
     Expired,
     #[serde(other)]
@@ -38,192 +38,235 @@ pub enum SessionState {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct SessionCreate {
-    /// 1 s to 24 h; 15 s if absent.
+    /// The time to live: 1 second to 24 hours, default 15 seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Span>,
+    /// A descriptive name for the session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// Application-defined metadata.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub meta: BTreeMap<String, String>,
+    /// What happens to the session's keys when it ends. The default is `delete`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_expire: Option<OnExpire>,
-    /// How long a lock stays closed after this session expired while holding it, 0 to 60 s.
+    /// How long a lock is unavailable after this session expires while holding it: 0 to 60 seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lock_delay: Option<Span>,
-    /// The session has stalled if its progress does not move for so long: 1 s to 24 h; never if absent.
+    /// The session is stalled if its progress does not change for this long: 1 second to 24 hours. If absent, it never
+    /// stalls.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stall_after: Option<Span>,
 }
 
-/// Answer of `POST /v1/sessions`.
+/// Response of `POST /v1/sessions`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SessionCreated {
+    /// The session's ID.
     pub id: SessionId,
+    /// The session's time to live.
     pub ttl: Span,
-    /// Time left; count it from when the request was *sent*.
+    /// Time until the session expires unless it is renewed, counted from when the request was sent.
     pub valid_for: Span,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// How far the work under a session has come.
+/// The progress that a session reports for its work.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Progress {
-    /// 0 to 100.
+    /// The completion percentage, 0 to 100.
     pub percent: u8,
+    /// A free-form description of the progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
 
-/// Body of `POST /v1/sessions/{id}/renew`; may be absent.
+/// The optional body of `POST /v1/sessions/{id}/renew`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct SessionRenew {
+    /// New progress to report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
+    /// New metadata for the session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub meta: Option<BTreeMap<String, String>>,
 }
 
-/// Answer of a renewal.
+/// Response to renewing a session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SessionRenewed {
-    /// Time left; count it from when the request was *sent*.
+    /// Time until the session expires unless it is renewed, counted from when the request was sent.
     pub valid_for: Span,
+    /// The claims that the session holds.
     #[serde(default)]
     pub holds: Vec<Hold>,
-    /// The session has stalled: see `stall_after`.
+    /// True if the session's progress has not changed for its `stall_after`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stalled: bool,
-    /// What was taken from the session after `lost_after`, oldest first.
+    /// What the session has lost since the revision `lost_after`, oldest first.
     #[serde(default)]
     pub lost: Vec<Lost>,
-    /// The `after` of the request, or the oldest revision that history still tells of, whichever is later.
+    /// The request's `after` or the oldest revision still in history, whichever is later.
     #[serde(default)]
     pub lost_after: u64,
-    /// Everything is told up to here: the `after` of the next renewal.
+    /// `lost` is complete up to this revision. Pass it as `after` in the next renewal.
     #[serde(default)]
     pub revision: u64,
 }
 
-/// Something that was taken from a living session.
+/// A claim, key or other item that a live session lost without releasing it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Lost {
-    /// `locks`, `kv`, …
+    /// The resource type, such as `locks` or `kv`.
+    #[doc(alias = "resource type")]
     pub family: String,
-    /// The object, or the key.
+    /// The object's name, or the key.
     pub name: String,
-    /// The part of the object: an instance, a member, a message.
+    /// The part of the object, if any: the ID of a service instance, group member or message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<String>,
+    /// The fencing token of the grant, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
-    /// `broken`, `removed`, `deleted`, or `taken`: by another writer, by the end of a visibility, by an operator.
+    /// `broken`, `removed`, `deleted` or `taken`. An item can be taken by another writer, a visibility timeout or an
+    /// operator.
     pub reason: String,
+    /// The revision at which it was lost.
     pub revision: u64,
 }
 
-/// Something else that hangs on a session: an instance, a membership, a delivery.
+/// An item attached to a session other than a key or claim: a service instance, group membership or delivery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Attached {
+    /// The resource type, such as `locks` or `kv`.
     pub family: String,
+    /// The object's name.
     pub name: String,
+    /// The part of the object, if any: the ID of a service instance, group member or message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<String>,
-    /// What it is, in a word of its family: `attached`, `joined`, `delivered`.
+    /// The item's state, which depends on the resource type: `attached`, `joined` or `delivered`.
     pub state: String,
 }
 
-/// Something a session holds.
+/// A claim that a session holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Hold {
-    /// `locks`
+    /// The resource type, such as `locks` or `kv`.
+    #[doc(alias = "resource type")]
     pub family: String,
+    /// The object's name.
     pub name: String,
-    /// Fencing token: greater than that of every grant before it.
+    /// The fencing token. It is greater than those of all earlier grants.
     pub token: u64,
+    /// The lock mode. Absent for resource types that have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
 }
 
-/// A line a session waits in.
+/// A claim with which a session is waiting in a wait queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Wait {
+    /// The resource type, such as `locks` or `kv`.
     pub family: String,
+    /// The object's name.
     pub name: String,
-    /// Waiters before this one in the line plus one: the next in line is at 1.
+    /// The position in the wait queue. Position 1 is next.
     pub position: u64,
 }
 
-/// The name of something held or formerly held.
+/// Identifies something that a session holds or held.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Claim {
+    /// The resource type, such as `locks` or `kv`.
     pub family: String,
+    /// The object's name.
     pub name: String,
-    /// Of a delivery the message, of a registration its id.
+    /// The part of the object, if any: the ID of a service instance, group member or message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<String>,
+    /// The fencing token of the grant, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
 }
 
-/// A session as `GET /v1/sessions` shows it.
+/// The current state of a session, as returned by `GET /v1/sessions`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[doc(alias = "lease")]
 pub struct Session {
+    /// The session's ID.
     pub id: SessionId,
+    /// A descriptive name for the session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Who opened it: the name in a client certificate, or `anonymous`.
+    /// The principal that opened the session, such as the name in a client certificate, or `anonymous`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// The session's liveness state.
     pub state: SessionState,
+    /// The session's time to live.
     pub ttl: Span,
-    /// Time left as the leader sees it; absent where it is not known.
+    /// Time until the session expires, according to the Raft leader. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_for: Option<Span>,
+    /// What happens to the session's keys when it ends. The default is `delete`.
     #[serde(default)]
     pub on_expire: OnExpire,
+    /// How long a lock is unavailable after this session expires while holding it: 0 to 60 seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock_delay: Option<Span>,
+    /// The session is stalled if its progress does not change for this long: 1 second to 24 hours. If absent, it never
+    /// stalls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall_after: Option<Span>,
-    /// Since when its progress does not move.
+    /// Since when the progress has not changed. Only present for a stalled session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_since: Option<Instant>,
+    /// Application-defined metadata.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub meta: BTreeMap<String, String>,
+    /// The progress that the session last reported, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
+    /// When the session was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<Instant>,
+    /// The revision at which the session was created.
     pub create_revision: u64,
+    /// The claims that the session holds.
     #[serde(default)]
     pub holds: Vec<Hold>,
+    /// The claims with which the session is waiting.
     #[serde(default)]
     pub waits: Vec<Wait>,
-    /// Instances, memberships and whatever else lives with the session.
+    /// Service instances, group memberships and other items attached to the session.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<Attached>,
-    /// Keys that live with the session; those that are no UTF-8 in percent-encoding.
+    /// The keys attached to the session. Keys that are not valid UTF-8 are percent-encoded.
     #[serde(default)]
     pub keys: Vec<String>,
 }
 
-/// Answer of `DELETE /v1/sessions/{id}`.
+/// Response of `DELETE /v1/sessions/{id}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SessionClosed {
+    /// What was released by closing the session.
     #[serde(default)]
     pub released: Vec<Claim>,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }

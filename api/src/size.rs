@@ -1,4 +1,4 @@
-//! Amounts of bytes as people write them: `64MiB`, `2GiB`, `1000`.
+//! Parses and formats human-readable sizes, such as `64MiB`, `2GiB` or `1000`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,14 +7,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::amount::Amount;
 
-/// An amount of bytes. Read as a bare number, or with a unit in any case: `K`, `Ki` and `KiB` are 1024, `KB` is 1000, and
-/// so on up to `T`. A fraction is rounded down to bytes. Written in the largest binary unit that divides it.
+/// A size in bytes.
+///
+/// It is parsed from a plain number or a number with a case-insensitive unit. `K`, `Ki` and `KiB` mean 1024, `KB` means
+/// 1000, and so on up to `T`. Fractions of a byte are rounded down. It is formatted in the largest binary unit that
+/// divides it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteSize(pub u64);
 
-/// The text is not an amount of bytes, or is beyond 2^64.
+/// The error for text that is not a size, or whose value overflows a `u64`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("not an amount of bytes such as 64MiB: text={0:?}")]
+#[error("not a size such as 64MiB: text={0:?}")]
 pub struct InvalidByteSize(pub String);
 
 const BINARY: [(&str, u64); 5] =
@@ -33,19 +36,19 @@ impl FromStr for ByteSize {
 fn bytes(text: &str) -> Option<u64> {
     let (amount, unit) = Amount::split(text)?;
     if ["", "b", "byte", "bytes"].iter().any(|name| name.eq_ignore_ascii_case(unit)) {
-        // `1.000` is a thousand to many.
+        // Reject a decimal point here, because `1.000` means one thousand in many locales.
         return amount.times(1).filter(|_| !amount.has_point()).map(|bytes| bytes.rounded_down);
     }
     let begins = |name: &str| name.get(..unit.len()).is_some_and(|name| name.eq_ignore_ascii_case(unit));
     let (_, factor) = BINARY.into_iter().chain(DECIMAL).find(|(name, _)| begins(name))?;
-    // Nothing is rounded to 0, which lifts some bounds.
+    // Never round down to 0, which disables some limits.
     amount
         .times(factor)
         .filter(|bytes| bytes.is_exact || bytes.rounded_down > 0)
         .map(|bytes| bytes.rounded_down)
 }
 
-/// For a member that is a number of bytes, and may be given as `"64MiB"`.
+/// Deserializes an optional size in bytes from a number or from a string such as `"64MiB"`.
 pub(crate) fn or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     Ok(Option::<ByteSize>::deserialize(deserializer)?.map(|size| size.0))
 }
@@ -73,7 +76,7 @@ impl<'de> Deserialize<'de> for ByteSize {
             type Value = ByteSize;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an amount of bytes such as \"64MiB\"")
+                f.write_str("a size such as \"64MiB\"")
             }
 
             fn visit_str<E: de::Error>(self, text: &str) -> Result<ByteSize, E> {

@@ -1,4 +1,4 @@
-//! Spans of time as people write them: `500ms`, `30s`, `1h30m`, a bare number of seconds, `0`.
+//! Parses and formats human-readable durations, such as `500ms`, `30s`, `1h30m` or a plain number of seconds.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,29 +8,31 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::amount::Amount;
 
-/// A span of time in whole milliseconds, 0 up to [`Span::MAX`].
+/// A duration with millisecond precision, from 0 to [`Span::MAX`].
 ///
-/// Read from text (`500ms`, `8.4s`, `1h30m`, `2d`, `1 week`, `2min`, `30` = 30 s, `0`) and from a JSON integer (seconds).
-/// Written canonically: `0s`, below one second in `ms`, else hours, minutes, then seconds with a fraction.
+/// It is parsed from text (`500ms`, `8.4s`, `1h30m`, `2d`, `1 week`, `2min`, or `30` for 30 seconds) or from a JSON
+/// integer (seconds). The canonical format is `0s` for zero, `ms` below one second, and otherwise hours, minutes and
+/// fractional seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias = "duration")]
 pub struct Span {
     ms: u64,
 }
 
-/// Why a text or number is no span of time.
+/// The error for a value that is not a valid duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSpan {
     #[error("not a duration such as 500ms, 30s or 1h30m: text={0:?}")]
     Malformed(String),
-    #[error("units must go from large to small, each once: text={0:?}")]
+    #[error("duration units must be in descending order, each at most once: text={0:?}")]
     Order(String),
-    #[error("finer than one millisecond: text={0:?}")]
+    #[error("the duration must be a whole number of milliseconds: text={0:?}")]
     TooFine(String),
-    #[error("longer than 100 years: text={0:?}")]
+    #[error("the duration is longer than 100 years: text={0:?}")]
     TooLong(String),
 }
 
-/// Units in milliseconds, the usual ones first. Months and years have no fixed length.
+/// Each unit's length in milliseconds and its names, most common first. Months and years have no fixed length.
 const UNITS: [(u64, &[&str]); 6] = [
     (1000, &["s", "sec", "secs", "second", "seconds"]),
     (60_000, &["m", "min", "mins", "minute", "minutes"]),
@@ -45,19 +47,19 @@ impl Span {
     /// 100 years of 365 days.
     pub const MAX: Span = Span { ms: 100 * 365 * 86_400_000 };
 
-    /// `None` beyond [`Span::MAX`].
+    /// Returns `None` if the duration exceeds [`Span::MAX`].
     #[must_use]
     pub const fn from_millis(ms: u64) -> Option<Self> {
         if ms > Self::MAX.ms { None } else { Some(Self { ms }) }
     }
 
-    /// The span of `ms` milliseconds, cut to [`Span::MAX`].
+    /// Returns a duration of `ms` milliseconds, saturating at [`Span::MAX`].
     #[must_use]
     pub const fn from_millis_saturating(ms: u64) -> Self {
         if ms > Self::MAX.ms { Self::MAX } else { Self { ms } }
     }
 
-    /// `None` beyond [`Span::MAX`].
+    /// Returns `None` if the duration exceeds [`Span::MAX`].
     #[must_use]
     pub const fn from_secs(secs: u64) -> Option<Self> {
         match secs.checked_mul(1000) {
@@ -83,7 +85,7 @@ impl Span {
 }
 
 impl From<Duration> for Span {
-    /// Cuts off fractions of a millisecond and everything beyond [`Span::MAX`].
+    /// Truncates to whole milliseconds and saturates at [`Span::MAX`].
     fn from(duration: Duration) -> Self {
         Self::from_millis_saturating(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
     }
@@ -109,7 +111,7 @@ impl FromStr for Span {
             let is_alone = before.is_none() && rest.is_empty();
             let unit = match name {
                 "" if is_alone => 1000,
-                // A month to systemd and Grafana.
+                // Ambiguous: systemd and Grafana read `M` as a month.
                 "M" if is_alone => return Err(malformed()),
                 _ => unit(name).ok_or_else(malformed)?,
             };
@@ -134,7 +136,7 @@ impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (hours, rest) = (self.ms / 3_600_000, self.ms % 3_600_000);
         let (minutes, ms) = (rest / 60_000, rest % 60_000);
-        // Every grant of a lock says how long it is good for: written without formatting within formatting.
+        // Every lock grant formats a `valid_for`, so this avoids nested formatting calls.
         let mut text = String::with_capacity(24);
         if hours > 0 {
             push_number(&mut text, hours);
@@ -150,7 +152,7 @@ impl fmt::Display for Span {
         } else if ms > 0 || text.is_empty() {
             push_number(&mut text, ms / 1000);
             if !ms.is_multiple_of(1000) {
-                // A one before the three digits keeps their zeros; the point takes its place.
+                // Adding 1000 preserves the fraction's leading zeros. The decimal point then replaces the `1`.
                 let point = text.len();
                 push_number(&mut text, 1000 + ms % 1000);
                 text.replace_range(point..=point, ".");

@@ -1,13 +1,13 @@
-//! The text of a file, whatever program saved it.
+//! Decodes text files, whichever Unicode encoding an editor saved them in.
 
 use std::borrow::Cow;
 use std::fmt;
 
-/// Why bytes are no text that can be read.
+/// The error for bytes that cannot be decoded as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NotText {
-    /// Latin-1, say, or no text at all. Lines count from 1.
+    /// Another encoding, such as Latin-1, or binary data. Line numbers start at 1.
     NotUtf8 {
         line: usize,
     },
@@ -19,7 +19,7 @@ impl fmt::Display for NotText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotUtf8 { line } => write!(f, "line {line} is not UTF-8")?,
-            Self::BrokenUtf16 => f.write_str("the text begins as UTF-16 but does not go on so")?,
+            Self::BrokenUtf16 => f.write_str("the text starts as UTF-16 but is not valid UTF-16")?,
             Self::Utf32 => f.write_str("the text is UTF-32")?,
         }
         f.write_str("; save it as UTF-8")
@@ -28,12 +28,13 @@ impl fmt::Display for NotText {
 
 impl std::error::Error for NotText {}
 
-/// Reads UTF-8 and UTF-16, without the byte-order mark. Line ends stay as they are; UTF-8 is not copied.
+/// Decodes UTF-8 or UTF-16 and removes the byte-order mark. Line endings are preserved, and UTF-8 is not copied.
 ///
-/// UTF-16 without a mark is known by the zero byte of its first character, which is ASCII in JSON, TOML and PEM.
+/// UTF-16 without a byte-order mark is detected by the zero byte of its first character, which is ASCII in JSON, TOML
+/// and PEM.
 ///
 /// # Errors
-/// The bytes are in another encoding, which cannot be guessed.
+/// Fails if the bytes are in any other encoding, because that cannot be detected reliably.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(NotText::Utf32),

@@ -1,4 +1,4 @@
-//! Topics: settings, messages, streams of messages.
+//! Request and response bodies for topics: retention settings, messages, streams and subscriptions.
 
 use std::collections::BTreeMap;
 
@@ -8,64 +8,71 @@ use serde_json::value::RawValue;
 use crate::value::{answered, exact, optional_members};
 use crate::{ByeReason, Instant, Overflow, Problem, SessionId, Settled, Span, Value};
 
-/// Body of `PUT /v1/topics/{topic}`. What is absent is the default; 0 is no bound.
+/// A topic's retention limits (`PUT /v1/topics/{topic}`). Absent fields take their defaults, and 0 means no limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct TopicConfig {
-    /// 24 h, or no bound if there is `max_per_key`.
+    /// The maximum age of a message. The default is 24 hours, or no limit if `max_per_key` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_age: Option<Span>,
-    /// 64 MiB. A message counts its body, key and headers, and 256 bytes.
+    /// The maximum total size in bytes, default 64 MiB. A message counts as its body, key and headers plus 256 bytes.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::size::or_text")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::bytes"))]
     pub max_bytes: Option<u64>,
+    /// The maximum number of retained messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_messages: Option<u64>,
-    /// Newest messages kept of each key, at most 100. 1 makes the topic a table of current values.
+    /// How many of each key's newest messages are retained, at most 100. With 1, the topic is a table of current
+    /// values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_per_key: Option<u64>,
-    /// Of `max_bytes` and `max_messages`: `drop_oldest` unless configured.
+    /// What happens when `max_bytes` or `max_messages` is reached. The default is `drop_oldest`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overflow: Option<Overflow>,
 }
 
-/// A topic as it is, or a pattern that has subscriptions.
+/// The current state of a topic, or of a pattern that has subscriptions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Topic {
+    /// The topic's name, or the pattern.
     pub name: String,
-    /// Messages kept.
+    /// The number of retained messages.
     pub messages: u64,
+    /// The size of the retained messages, in bytes.
     pub bytes: u64,
-    /// Of the newest message ever published, kept or not; 0 if there never was one.
+    /// The sequence number of the last message published, even if it is no longer retained, or 0 if there was none.
     pub last_seq: u64,
-    /// Of the oldest message kept, and when it was published.
+    /// The sequence number of the oldest retained message. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_seq: Option<u64>,
+    /// When the oldest retained message was published. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_time: Option<Instant>,
+    /// The number of subscriptions.
     pub subscriptions: u64,
-    /// The bounds in force; absent for a pattern.
+    /// The effective retention limits. Absent for a pattern.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<TopicConfig>,
-    /// Whether they were set, or are the default ones.
+    /// Whether the limits were set explicitly rather than being the defaults.
     pub configured: bool,
 }
 
-/// What a publish answers.
+/// Response to a publish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Published {
-    /// Of a batch, the seq of its first message.
+    /// The sequence number of the first message. Only present for a batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_seq: Option<u64>,
-    /// Of a batch, the seq of its last message. 0 for a caller that may not read the topic.
+    /// The sequence number of the message, or of a batch's last message. It is 0 if the caller may not read the topic.
     pub seq: u64,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
-/// What the delete of a topic answers.
+/// Response to deleting a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicDeleted {
@@ -138,24 +145,24 @@ pub struct TopicMessage {
     pub topic: String,
     pub seq: u64,
     pub revision: u64,
-    /// When it was published.
+    /// When the message was published.
     pub time: Instant,
     pub key: Option<String>,
     pub value: Value,
     pub headers: BTreeMap<String, String>,
     pub expires: Option<Instant>,
-    /// How it came here, if a subscription gave it up.
+    /// The message's origin. Only present for a dead letter from a subscription.
     pub dead: Option<DeadLetter>,
 }
 
-/// Which subscription gave a message up, and why.
+/// The origin of a dead letter: the subscription that failed to process the message, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeadLetter {
-    /// Where it was published first.
+    /// The topic that the message was originally published to.
     pub topic: String,
     pub seq: u64,
-    /// What the subscription is of: a topic or a pattern.
+    /// The topic or pattern of the subscription.
     pub subject: String,
     pub subscription: String,
     pub deliveries: u64,
@@ -163,16 +170,16 @@ pub struct DeadLetter {
     pub reason: String,
 }
 
-/// A message in the hands of a receiver.
+/// A message that a subscription has delivered to a receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(into = "MessageWire", try_from = "MessageWire")]
 pub struct TopicDelivery {
-    /// For `ack`, `nack` and `renew`.
+    /// Identifies a subscription's delivery for `ack`, `nack` and `renew`.
     pub receipt: String,
-    /// 1 the first time.
+    /// The number of times that the subscription has delivered the message, starting at 1.
     pub deliveries: u64,
-    /// When it comes back if nothing is said. Absent if that is the end of the session.
+    /// When the delivery's visibility timeout ends. Absent if the delivery ends only with its session.
     pub until: Option<Instant>,
     pub message: TopicMessage,
 }
@@ -180,31 +187,45 @@ pub struct TopicDelivery {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct MessageWire {
+    /// Identifies a subscription's delivery for `ack`, `nack` and `renew`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     receipt: Option<String>,
+    /// The number of times that the subscription has delivered the message, starting at 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     deliveries: Option<u64>,
+    /// When the delivery's visibility timeout ends. Absent if the delivery ends only with its session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     until: Option<Instant>,
+    /// The name of the topic that the message was published to.
     topic: String,
+    /// The message's sequence number in its topic.
     seq: u64,
+    /// The revision at which the message was published.
     revision: u64,
+    /// When the message was published.
     time: Instant,
+    /// The message key, if any. It is used by `max_per_key` and by subscription filters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The value: a string for text, or embedded JSON for a JSON content type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<Box<RawValue>>,
+    /// The value in base64, instead of `value`, if it cannot be represented as text or embedded JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// The stored bytes, where `value` shows JSON without its line ends.
+    /// The exact stored bytes in base64. Only present if `value` is JSON that was reformatted to fit on one line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exact_base64: Option<String>,
+    /// The value's media type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// Application-defined message headers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     headers: BTreeMap<String, String>,
+    /// When the message expires. Absent if it has no TTL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<Instant>,
+    /// The message's origin. Only present for a dead letter from a subscription.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dead: Option<DeadLetter>,
 }
@@ -261,8 +282,8 @@ impl TryFrom<MessageWire> for TopicDelivery {
     }
 }
 
-/// Messages that retention took before they were read: behind `from`, up to and including `to`. Positions are seqs of a
-/// topic, and revisions of a pattern.
+/// A range of messages that retention removed before they were read: after `from`, up to and including `to`. Positions
+/// are sequence numbers for a topic, and revisions for a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Gap {
@@ -275,48 +296,48 @@ pub struct Gap {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicMessages {
     pub items: Vec<TopicMessage>,
-    /// Where the next page begins: give it as `after`. A seq of a topic, or a revision of a pattern.
+    /// Pass this as `after` to read the next page. It is a sequence number for a topic, or a revision for a pattern.
     pub after: u64,
-    /// There is more behind it already.
+    /// Whether more messages are already available.
     pub more: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap: Option<Gap>,
     pub revision: u64,
 }
 
-/// One frame of a stream of messages.
+/// One frame of a stream of topic messages.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum TopicFrame {
-    /// All that one revision published within what is followed, never split.
+    /// All matching messages published in one revision. A revision is never split across frames.
     Change {
         revision: u64,
-        /// Where a reader of this frame continues: a seq of a topic, a revision of a pattern.
+        /// The position to resume after: a sequence number for a topic, or a revision for a pattern.
         after: u64,
         #[serde(rename = "events")]
         messages: Vec<TopicMessage>,
     },
-    /// All that was kept has been sent; what follows happens now.
+    /// All retained messages have been sent. Later frames are live messages.
     Synced { revision: u64, after: u64 },
-    /// Nothing else was published up to `revision`.
+    /// No further messages were published up to `revision`.
     Progress { revision: u64, after: u64 },
-    /// Retention took the messages behind `from` up to and including `to` before they were read; the oldest kept
-    /// follows.
+    /// Retention removed the messages after `from`, up to and including `to`, before they were read. The stream
+    /// continues with the oldest retained message.
     Gap { from: u64, to: u64 },
-    /// The reader was slower than retention, and the stream ends: continue after `after`.
+    /// The stream ends because the client read more slowly than retention removed messages. Resume after `after`.
     Lagged { after: u64 },
-    /// The server ends the stream; continue after `after`.
+    /// The server ends the stream. Resume after `after`.
     Bye { reason: ByeReason, after: u64 },
-    /// The stream ends by a problem.
+    /// The stream ends with an error.
     Error { problem: Problem },
-    /// A frame that this version does not know: ignore it.
+    /// A frame type that this version does not know. Ignore it.
     #[cfg_attr(feature = "schema", schemars(skip))]
     Other { kind: String },
 }
 
 impl TopicFrame {
-    /// After which position a reader of this frame continues.
+    /// Returns the position after which to resume once this frame is processed.
     #[must_use]
     pub fn resume_after(&self) -> Option<u64> {
         match self {
@@ -373,97 +394,104 @@ impl<'de> Deserialize<'de> for TopicFrame {
     }
 }
 
-/// How a subscription divides its messages.
+/// How a subscription distributes its messages among receivers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SubscriptionMode {
-    /// Among all that receive.
+    /// All receivers share the messages.
     #[default]
     Shared,
-    /// One session receives; when it ends, the next that asks.
+    /// One session receives all messages. When it ends, the next session that tries to receive takes over.
     Exclusive,
 }
 
-/// Body of `PUT /v1/topics/{topic}/subscriptions/{name}`. What is absent is the default.
+/// Body of `PUT /v1/topics/{topic}/subscriptions/{name}`. Absent fields take their defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct SubscriptionConfig {
-    /// Where a new subscription begins: `new` (the default), `first`, `last`, a seq, or a time. One that exists stays
-    /// where it is.
+    /// Where a new subscription starts: `new` (the default), `first`, `last`, a sequence number or a timestamp. An
+    /// existing subscription keeps its position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
+    /// How messages are distributed among receivers. The default is `shared`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<SubscriptionMode>,
-    /// Only messages whose key this covers: a pattern like those of topics.
+    /// If set, only messages whose key matches this pattern are delivered. The syntax is that of topic patterns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
-    /// How long a delivery may stay unsettled: 1 s to 12 h, 30 s.
+    /// How long a delivery may stay unacknowledged before it is redelivered: 1 second to 12 hours, default 30 seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub visibility: Option<Span>,
-    /// So many deliveries, then the message is dead: 5; 0 is any number, at most 1000.
+    /// The number of deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_deliveries: Option<u64>,
-    /// Topic that the dead are published to: `{topic}.dead`, or `{subscription}.dead` of a pattern.
+    /// The dead-letter topic. The default is `{topic}.dead`, or `{subscription}.dead` for a pattern.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<String>,
 }
 
-/// A durable subscription as it is.
+/// The current state of a durable subscription.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[doc(alias = "consumer group")]
 pub struct Subscription {
+    /// The subscription's name.
     pub name: String,
-    /// The topic or pattern it is of.
+    /// The topic or pattern that it subscribes to.
     pub topic: String,
+    /// How messages are distributed among receivers. The default is `shared`.
     pub mode: SubscriptionMode,
+    /// If set, only messages whose key matches this pattern are delivered. The syntax is that of topic patterns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
+    /// How long a delivery may stay unacknowledged before it is redelivered.
     pub visibility: Span,
+    /// The number of deliveries after which a message becomes a dead letter, or 0 for never.
     pub max_deliveries: u64,
     pub dead_letter: String,
-    /// All up to here was handed out once, or passed over: a seq of a topic, a revision of a pattern.
+    /// All messages up to this sequence number (for a pattern, this revision) have been delivered once or skipped.
     pub after: u64,
-    /// Messages ahead, counted up to 10 000.
+    /// The number of messages not yet delivered, counted up to 10,000.
     pub lag: u64,
-    /// There are more than `lag` says.
+    /// True if the actual lag is greater than `lag`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lag_is_more: bool,
-    /// When the first of them was published.
+    /// When the oldest undelivered message was published. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest: Option<Instant>,
-    /// Handed out or delayed, not settled.
+    /// The number of unacknowledged messages that are delivered or delayed.
     pub in_flight: u64,
-    /// Waiting to be handed out again.
+    /// The number of messages waiting to be redelivered.
     pub returned: u64,
-    /// Deliveries, acknowledged ones, and messages given up, so far.
+    /// The total number of deliveries so far.
     pub delivered: u64,
     pub acked: u64,
     pub dead: u64,
-    /// How often it was told of a loss: retention took what it had not yet got, or not yet settled.
+    /// How many times a gap was reported because retention removed undelivered or unacknowledged messages.
     pub gaps: u64,
-    /// Of an exclusive one, the session that receives.
+    /// The session that currently receives from an exclusive subscription, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<SessionId>,
     pub created: Instant,
-    /// When somebody last received from it, to the minute. Absent if nobody has.
+    /// When a client last received from the subscription, to the minute. Absent if none has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_read: Option<Instant>,
 }
 
-/// What a receive answers.
+/// Response to receiving from a subscription.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicReceived {
-    /// Empty if there was nothing in time.
+    /// The delivered messages. Empty if none arrived before the wait ended.
     pub items: Vec<TopicDelivery>,
-    /// What became of `acks`.
+    /// The results for the request's `acks`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acks: Vec<Settled>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap: Option<Gap>,
-    /// The session that the deliveries live with, if any.
+    /// The session that the deliveries are attached to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

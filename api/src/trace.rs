@@ -1,29 +1,30 @@
-//! The place of a call in a trace: `traceparent` and `tracestate` of W3C Trace Context.
+//! Parses and formats the W3C Trace Context headers `traceparent` and `tracestate`.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The value of a `traceparent`: `00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01`.
+/// The value of a `traceparent` header, such as `00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01`.
 ///
-/// A later version is read as far as version 00 goes, and written as that.
+/// For a later version, only the fields of version 00 are parsed. The value is always formatted as version 00.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceParent {
-    /// Not all zeros.
+    /// The trace's ID. It must not be all zeros.
     pub trace_id: [u8; 16],
-    /// The span that whatever follows is a child of; not all zeros.
+    /// The ID of the parent span. It must not be all zeros.
     pub parent_id: [u8; 8],
+    /// The trace flags, such as [`Self::SAMPLED`].
     pub flags: u8,
 }
 
-/// The text is no `traceparent`.
+/// The error for text that is not a valid `traceparent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not a traceparent such as 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")]
 pub struct InvalidTraceParent;
 
 impl TraceParent {
-    /// The flag of a trace that is recorded.
+    /// The flag that marks a trace as sampled (recorded).
     pub const SAMPLED: u8 = 1;
-    /// That, and the flag of a random trace id. Others must not be passed on.
+    /// The sampled flag and the random-trace-ID flag. Other flags must not be propagated.
     const KNOWN_FLAGS: u8 = 3;
 
     #[must_use]
@@ -31,7 +32,7 @@ impl TraceParent {
         self.flags & Self::SAMPLED != 0
     }
 
-    /// Trace id, parent id, flags.
+    /// Returns the trace ID, parent ID and flags, in that order.
     #[must_use]
     pub fn to_bytes(self) -> [u8; 25] {
         let mut bytes = [self.flags; 25];
@@ -64,7 +65,7 @@ impl TraceParent {
 
 const SPACE: [char; 2] = [' ', '\t'];
 
-/// Exactly so many bytes, in lower case.
+/// Decodes exactly `N` bytes of lower-case hex.
 fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let digit = |digit: u8| match digit {
         b'0'..=b'9' => Some(digit - b'0'),
@@ -93,7 +94,8 @@ impl fmt::Display for TraceParent {
     }
 }
 
-/// The lines of a `tracestate` as one, without empty members; `None` if that is no valid one.
+/// Joins several `tracestate` header lines into one, without empty list members. Returns `None` if the result is
+/// invalid.
 #[must_use]
 pub fn trace_state<'a>(lines: impl Iterator<Item = &'a str>) -> Option<String> {
     let members = lines.flat_map(|line| line.split(',')).map(|member| member.trim_matches(SPACE));

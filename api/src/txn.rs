@@ -1,7 +1,7 @@
-//! Transactions: compares, operations, results.
+//! Request and response bodies for transactions: comparisons, operations and their results.
 //!
-//! The JSON of a compare or an operation is one flat object; which members it may have depends on what it
-//! names. Unknown, missing and misplaced members are errors.
+//! In JSON, each comparison or operation is one flat object whose allowed fields depend on its type. Unknown, missing
+//! and inapplicable fields are errors.
 
 mod compare;
 mod operation;
@@ -13,26 +13,33 @@ pub use compare::{Compare, Comparison, Condition};
 pub use operation::{Holding, Operation, Outgoing};
 pub use result::OperationResult;
 
-/// `{"if":[..],"then":[..],"else":[..]}`: if all compares hold, `then` happens, otherwise `else`.
+/// An atomic transaction. If all comparisons in `if` are true, the operations in `then` run. Otherwise those in `else`
+/// run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
+#[doc(alias = "transaction")]
 pub struct Txn {
+    /// The comparisons that select the branch.
     #[serde(rename = "if", default)]
     pub compares: Vec<Compare>,
+    /// The operations to run if all comparisons are true.
     #[serde(rename = "then", default)]
     pub then: Vec<Operation>,
+    /// The operations to run if any comparison is false.
     #[serde(rename = "else", default)]
     pub otherwise: Vec<Operation>,
 }
 
-/// Answer of a transaction. A compare that does not hold is no error: `succeeded` is false and `results`
-/// are those of `else`.
+/// Response to a transaction. A false comparison is not an error: `succeeded` is false, and `results` are those of the
+/// `else` branch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TxnResult {
+    /// Whether all comparisons were true.
     pub succeeded: bool,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
-    /// One for each operation that happened, in order.
+    /// One result per executed operation, in order.
     pub results: Vec<OperationResult>,
 }

@@ -1,34 +1,38 @@
-//! Values in JSON: text as a string, JSON as itself byte for byte, anything else as base64.
+//! Values and their JSON encoding: text as a string, JSON embedded byte for byte, and anything else as base64.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-/// Content type of text stored without one.
+/// The default content type of text.
 pub const TEXT: &str = "text/plain; charset=utf-8";
-/// Content type of bytes stored without one.
+/// The default content type of binary data.
 pub const OCTET_STREAM: &str = "application/octet-stream";
 
-/// JSON nested deeper than this is not embedded, so that no reader of an envelope meets its own depth limit.
+/// JSON nested deeper than this is not embedded, so that the enclosing document stays within parsers' depth limits.
 const DEPTH_MAX: usize = 64;
 
-/// Bytes of a user with their content type.
+/// An application's bytes with their content type.
 ///
-/// In JSON the members `value` or `value_base64`, and `content_type`. `value` is a string for text, and for a
-/// JSON content type the JSON itself, byte for byte. JSON that has line breaks, space around it or a byte-order mark
-/// would break a frame of a stream, or lose bytes: an answer has it on one line, and its bytes in `exact_base64`; a
-/// request has it as base64. What is nested deeper than 64, or is no JSON at all, is base64.
+/// In JSON, a value is the field `value` or `value_base64`, plus `content_type`. `value` is a string for text. For a
+/// JSON content type, it is the JSON itself, byte for byte.
+///
+/// JSON with line breaks, surrounding whitespace or a byte-order mark cannot be embedded without breaking a stream's
+/// framing or losing bytes. A response has such JSON on one line in `value`, and its original bytes in `exact_base64`.
+/// A request has it as base64. Invalid JSON and JSON nested deeper than 64 levels are always base64.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Value {
+    /// The raw bytes.
     pub bytes: Bytes,
+    /// The media type, such as `application/json`.
     pub content_type: String,
 }
 
-/// Why the members of an envelope make no value.
+/// The error for JSON fields that do not encode a valid [`Value`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidValue {
-    #[error("value and value_base64 exclude each other")]
+    #[error("value and value_base64 are mutually exclusive")]
     Both,
     #[error("one of value and value_base64 is required")]
     Missing,
@@ -38,14 +42,14 @@ pub enum InvalidValue {
     NotText(String),
 }
 
-/// Whether a content type says JSON: `application/json` or `anything/anything+json`, with any parameters.
+/// Returns whether a content type is JSON: `application/json` or any `+json` type, with any parameters.
 #[must_use]
 pub fn is_json(content_type: &str) -> bool {
     let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     essence == "application/json" || essence.ends_with("+json")
 }
 
-/// The members `value`, `value_base64`, `content_type` of an envelope.
+/// The JSON fields `value`, `value_base64` and `content_type`.
 pub(crate) type Members = (Option<Box<RawValue>>, Option<String>, Option<String>);
 
 impl Value {
@@ -54,7 +58,7 @@ impl Value {
         Self { bytes: bytes.into(), content_type: content_type.into() }
     }
 
-    /// A value given without a content type: text if it is UTF-8.
+    /// Creates a value with the default content type: [`TEXT`] if the bytes are UTF-8, otherwise [`OCTET_STREAM`].
     #[must_use]
     pub fn untyped(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
@@ -62,7 +66,7 @@ impl Value {
         Self::new(bytes, content_type)
     }
 
-    /// The value as text, if it is UTF-8.
+    /// Returns the value as a string if it is valid UTF-8.
     #[must_use]
     pub fn as_str(&self) -> Option<&str> {
         std::str::from_utf8(&self.bytes).ok()
@@ -77,22 +81,22 @@ impl Value {
         (value, base64, Some(self.content_type.clone()))
     }
 
-    /// JSON as a file has it, without mark, line ends and indentation.
+    /// Returns a JSON value on one line, without byte-order mark, line breaks and indentation.
     fn on_one_line(&self) -> Option<Box<RawValue>> {
         if !is_json(&self.content_type) {
             return None;
         }
         let text = crate::text::decode(&self.bytes).ok()?;
-        // Checked first: only in valid JSON is each line end between two tokens.
+        // Validate first, because only valid JSON is guaranteed to have line breaks only between tokens.
         let json = serde_json::from_str::<&RawValue>(&text).ok()?.get();
-        // Many readers cannot tell `"value":null` from no value.
+        // Many parsers cannot distinguish `"value":null` from an absent field.
         if json == "null" || depth(json) > DEPTH_MAX {
             return None;
         }
         RawValue::from_string(json.split(['\n', '\r']).map(str::trim_ascii).collect()).ok()
     }
 
-    /// What the member `value` holds; `None` if the bytes must be base64.
+    /// Returns the content of the field `value`, or `None` if the bytes must be sent as base64.
     fn embedded(&self) -> Option<Box<RawValue>> {
         let text = self.as_str()?;
         if is_json(&self.content_type) {
@@ -109,9 +113,11 @@ impl Value {
         serde_json::value::to_raw_value(text).ok()
     }
 
+    /// Decodes a value from its JSON fields.
+    ///
     /// # Errors
-    /// Neither or both of the two members, no base64, or `value` is not a string though the content type
-    /// is not JSON.
+    /// Fails if neither or both of `value` and `value_base64` are present, if the base64 is invalid, or if `value` is
+    /// not a string although the content type is not JSON.
     pub(crate) fn from_members(members: Members) -> Result<Self, InvalidValue> {
         match members {
             (Some(_), Some(_), _) => Err(InvalidValue::Both),
@@ -139,7 +145,7 @@ impl Value {
         }
     }
 
-    /// Like [`Value::from_members`], but no member at all is no value.
+    /// Like [`Value::from_fields`], but returns `None` if both `value` and `value_base64` are absent.
     pub(crate) fn from_optional_members(members: Members) -> Result<Option<Self>, InvalidValue> {
         match members {
             (None, None, _) => Ok(None),
@@ -148,12 +154,12 @@ impl Value {
     }
 }
 
-/// The members of an optional value.
+/// Returns the JSON fields of an optional value.
 pub(crate) fn optional_members(value: Option<&Value>) -> Members {
     value.map_or((None, None, None), Value::to_members)
 }
 
-/// The members of a value in an answer, and `exact_base64`.
+/// Returns the JSON fields of a value in a response, and the field `exact_base64`.
 pub(crate) fn answered(value: Option<&Value>) -> (Members, Option<String>) {
     let members = optional_members(value);
     match value.filter(|_| members.0.is_none()).and_then(Value::on_one_line) {
@@ -162,17 +168,17 @@ pub(crate) fn answered(value: Option<&Value>) -> (Members, Option<String>) {
     }
 }
 
-/// The members that have the stored bytes, of what [`answered`] wrote.
+/// The inverse of [`response_fields`]: returns the fields from which the original bytes can be decoded.
 pub(crate) fn exact(members: Members, exact_base64: Option<String>) -> Members {
     match members {
         (_, _, content_type) if exact_base64.is_some() => (None, exact_base64, content_type),
-        // `"value":null` is read as no member.
+        // Serde deserializes `"value":null` as an absent field.
         (None, None, Some(json)) if is_json(&json) => (Some(RawValue::NULL.to_owned()), None, Some(json)),
         members => members,
     }
 }
 
-/// How deep brackets nest, brackets in strings included: an upper bound is enough here.
+/// Returns an upper bound of the nesting depth. Brackets inside strings are counted too.
 fn depth(json: &str) -> usize {
     let (mut depth, mut deepest) = (0usize, 0);
     for byte in json.bytes() {

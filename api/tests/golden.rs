@@ -1,4 +1,4 @@
-//! Golden JSON of every body: what we write today is what clients parse tomorrow.
+//! Golden JSON for every body. It pins the wire format, which released clients depend on.
 
 use std::fmt::Debug;
 
@@ -6,14 +6,14 @@ use coracle_api::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// `json` is exactly what the value it parses to is written as.
+/// Asserts that `json` parses and serializes back to exactly the same text.
 fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(json: &str) -> T {
     let value: T = serde_json::from_str(json).unwrap_or_else(|error| panic!("{json}: {error}"));
     assert_eq!(serde_json::to_string(&value).unwrap(), json);
     value
 }
 
-/// `json` is refused with a message that contains `why`.
+/// Asserts that parsing `json` fails with a message that contains `why`.
 fn refused<T: DeserializeOwned + Debug>(json: &str, why: &str) {
     let error = serde_json::from_str::<T>(json).expect_err(json).to_string();
     assert!(error.contains(why), "{json}: {error}");
@@ -277,8 +277,8 @@ fn txn() {
     );
     assert_eq!(txn.compares.len(), 7);
     golden::<Compare>(r#"{"key":"a","version":3,"is":"greater"}"#);
-    refused::<Compare>(r#"{"key":"a","exists":true,"is":"greater"}"#, "exists does not take is");
-    refused::<Compare>(r#"{"held":"locks/a","token":1,"is":"greater"}"#, "a compare is");
+    refused::<Compare>(r#"{"key":"a","exists":true,"is":"greater"}"#, "cannot be combined with exists");
+    refused::<Compare>(r#"{"held":"locks/a","token":1,"is":"greater"}"#, "a compare must be");
     refused::<Compare>(r#"{"key":"a","version":3,"is":"above"}"#, "unknown variant `above`");
     assert_eq!(
         serde_json::from_str::<Txn>(r#"{"then":[{"op":"put","key":"a","value":[1, 2]}]}"#).unwrap().then,
@@ -294,7 +294,7 @@ fn txn() {
         (r#"{"if":[{"key":"a"}]}"#, "exactly one of"),
         (r#"{"if":[{"key":"a","version":1,"exists":true}]}"#, "exactly one of"),
         (r#"{"if":[{"held":"locks/a"}]}"#, "{held, token}"),
-        (r#"{"if":[{"key":"a","held":"locks/a","token":1,"version":1}]}"#, "a compare is"),
+        (r#"{"if":[{"key":"a","held":"locks/a","token":1,"version":1}]}"#, "a compare must be"),
         (r#"{"if":[{"key":"a","revision":1}]}"#, "unknown field `revision`"),
         (r#"{"if":[{"key":"a","version":-1}]}"#, "invalid value"),
         (r#"{"then":[{"key":"a"}]}"#, "op is missing"),
@@ -303,13 +303,13 @@ fn txn() {
         (r#"{"then":[{"op":"send","queue":"a"}]}"#, "one of value and value_base64 is required"),
         (r#"{"then":[{"op":"ack","queue":"a"}]}"#, "ack needs receipt"),
         (r#"{"then":[{"op":"add","counter":"a","delta":"1"}]}"#, "invalid type"),
-        (r#"{"if":[{"counter":"a","value":"1"}]}"#, "value is a whole number"),
+        (r#"{"if":[{"counter":"a","value":"1"}]}"#, "value must be an integer"),
         (r#"{"if":[{"counter":"a","value":1,"key":"b"}]}"#, "takes counter, value and is"),
         (r#"{"then":[{"op":"get"}]}"#, "get needs key"),
         (r#"{"then":[{"op":"get","key":"a","value":"1"}]}"#, "get does not take value"),
         (r#"{"then":[{"op":"put","key":"a"}]}"#, "one of value and value_base64 is required"),
-        (r#"{"then":[{"op":"put","key":"a","value":"1","value_base64":"MQ=="}]}"#, "exclude each other"),
-        (r#"{"then":[{"op":"put","key":"a","key_base64":"YQ==","value":"1"}]}"#, "exclude each other"),
+        (r#"{"then":[{"op":"put","key":"a","value":"1","value_base64":"MQ=="}]}"#, "mutually exclusive"),
+        (r#"{"then":[{"op":"put","key":"a","key_base64":"YQ==","value":"1"}]}"#, "mutually exclusive"),
         (r#"{"then":[{"op":"delete","key":"a","prefix":"a"}]}"#, "key or prefix"),
         (r#"{"then":[{"op":"release","lock":"a"}]}"#, "release needs session"),
         (

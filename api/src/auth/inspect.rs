@@ -10,12 +10,15 @@ use crate::Instant;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Me"))]
 #[non_exhaustive]
 pub struct MeV2 {
-    /// `user:ann` or `token:ci`; with authentication disabled, also `anonymous`.
+    /// The authenticated principal, such as `user:ann` or `token:ci`. It can be `anonymous` if authentication is
+    /// disabled.
     pub principal: String,
     /// Whether authentication is enabled.
+    #[doc(alias = "auth enabled")]
     pub closed: bool,
+    /// The names of the principal's roles.
     pub roles: Vec<String>,
-    /// The rules of all its roles.
+    /// The permission rules of all those roles.
     pub allow: Vec<String>,
     /// The name of the request's token. Absent for a login, a password or a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -25,18 +28,21 @@ pub struct MeV2 {
     pub expires: Option<Instant>,
 }
 
-/// A role.
+/// A role: a named set of permission rules and limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthRole"))]
 #[non_exhaustive]
 pub struct RoleV2 {
+    /// The role's name.
     pub name: String,
+    /// Permission rules, such as `write locks/team-a.*`.
     pub allow: Vec<String>,
+    /// Resource limits for the principals that have this role.
     pub limits: Limits,
     /// The current usage that counts toward `limits.bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// The revision of its last change.
+    /// The revision at which the role was last changed.
     pub revision: u64,
     /// Explanations of rules that are valid, but probably mistyped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -48,7 +54,9 @@ pub struct RoleV2 {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct RoleDeleted {
+    /// The number of roles deleted.
     pub deleted: u64,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
     /// The principals that had the role, such as `token:ci`. They remain valid, without the role's rules and limits.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -60,6 +68,7 @@ pub struct RoleDeleted {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthCheck"))]
 #[non_exhaustive]
 pub struct Check {
+    /// Whether the principal has all the permissions that were checked.
     pub allowed: bool,
     /// The rules to add.
     pub missing: Vec<String>,
@@ -85,16 +94,20 @@ pub struct DryRun {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthRejection"))]
 #[non_exhaustive]
 pub struct Rejection {
+    /// The principal that sent the requests.
     pub principal: String,
     /// The client's IP address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
+    /// Why the requests would have been rejected.
     pub reason: String,
     /// Up to 8 of the rules that the principal lacks.
     pub missing: Vec<String>,
     /// The route or etcd method of the last request.
     pub request: String,
+    /// The number of such requests.
     pub count: u64,
+    /// The time of the last request.
     pub last_seen: Instant,
 }
 

@@ -13,18 +13,23 @@ pub const TOKEN_EXPIRES: &str = "coracle-token-expires";
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Token"))]
 #[non_exhaustive]
 pub struct TokenV2 {
+    /// The token's name.
     pub name: String,
     /// The secret. Only the response that creates or rotates the token has it: the cluster stores a hash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<Secret>,
+    /// The names of the token's own roles.
     pub roles: Vec<String>,
+    /// The user that the token acts as. Absent if the token has its own roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// When its lifetime started.
+    /// When the token's lifetime started.
+    #[doc(alias = "created")]
     pub made: Instant,
+    /// When the token expires. Absent for a permanent token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<Instant>,
-    /// The revision of its last change.
+    /// The revision at which the token was last changed.
     pub revision: u64,
     /// Whether its user created it for itself. Changing the user's password revokes such a token.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -32,7 +37,7 @@ pub struct TokenV2 {
     /// During the overlap after a rotation: when the previous secret stops being accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_expires: Option<Instant>,
-    /// The last request with this token that the responding node has seen since it started.
+    /// The time of the last request with this token that the responding node has seen since it started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_used: Option<Instant>,
 }
@@ -95,9 +100,12 @@ pub struct OwnTokenConfig {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct LoginInfo {
+    /// When the user logged in.
+    #[doc(alias = "created")]
     pub made: Instant,
+    /// When the login expires.
     pub expires: Instant,
-    /// The last request with this login that the responding node has seen since it started.
+    /// The time of the last request with this login that the responding node has seen since it started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_used: Option<Instant>,
 }

@@ -1,4 +1,4 @@
-//! Messages, on their way in and out.
+//! Queue messages, as they are sent and received.
 
 use std::collections::BTreeMap;
 
@@ -8,34 +8,38 @@ use serde_json::value::RawValue;
 use crate::value::{answered, exact, optional_members};
 use crate::{Instant, SessionId, Span, Value};
 
-/// One message of a batch: `POST /v1/queues/{name}/messages?batch=true`. A single one is the body itself, and the rest
-/// are parameters of the same names.
+/// One message in the body of `POST /v1/queues/{name}/messages?batch=true`. To send a single message, put its value in
+/// the body and pass the other fields as query parameters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueSend"))]
 #[serde(into = "SendWire", try_from = "SendWire")]
 pub struct Send {
+    /// The message's payload.
     pub value: Value,
-    /// At most one message of a group is in flight.
+    /// The message group, if any. At most one message of a group is in flight at a time.
     pub group: Option<String>,
-    /// 0 to 9, the highest first; in queues of kind `priority`.
+    /// The priority in a queue of kind `priority`: 0 to 9, highest first.
     pub priority: Option<u8>,
+    /// How long to wait before the first delivery.
     pub delay: Option<Span>,
-    /// Not delivered later than this.
+    /// The time after which the message expires and is no longer delivered.
     pub ttl: Option<Span>,
-    /// Within the queue's window the same id is the same message.
+    /// A deduplication ID. Within the queue's `dedup_window`, sends with the same ID count as one message.
     pub dedup_id: Option<String>,
-    /// The producer's name of an item of a barrier queue: once a generation.
+    /// The producer's ID for a barrier queue item. Each ID counts once per generation.
     pub id: Option<String>,
+    /// Application-defined message headers.
     pub headers: BTreeMap<String, String>,
 }
 
-/// `{"items":[..]}`: all of them or none, one behind the other.
+/// A batch of messages that is enqueued atomically and consecutively.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueSendMany"))]
 #[serde(deny_unknown_fields, default)]
 pub struct SendMany {
+    /// The messages, in order.
     pub items: Vec<Send>,
 }
 
@@ -43,24 +47,34 @@ pub struct SendMany {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct SendWire {
+    /// The value: a string for text, or embedded JSON for a JSON content type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<Box<RawValue>>,
+    /// The value in base64, instead of `value`, if it cannot be represented as text or embedded JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+    /// The value's media type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// The message group, if any. At most one message of a group is in flight at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     group: Option<String>,
+    /// The priority in a queue of kind `priority`: 0 to 9, highest first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     priority: Option<u8>,
+    /// How long to wait before the first delivery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     delay: Option<Span>,
+    /// The time after which the message expires and is no longer delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ttl: Option<Span>,
+    /// A deduplication ID. Within the queue's `dedup_window`, sends with the same ID count as one message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dedup_id: Option<String>,
+    /// The producer's ID for a barrier queue item. Each ID counts once per generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     id: Option<String>,
+    /// Application-defined message headers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     headers: BTreeMap<String, String>,
 }
@@ -109,93 +123,104 @@ impl TryFrom<SendWire> for Send {
     }
 }
 
-/// Where a message stands.
+/// The state of a queue message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueMessageState"))]
 #[serde(rename_all = "snake_case")]
 pub enum MessageState {
     Ready,
-    /// Behind another of its group.
+    /// Waiting behind another message of its group.
     Blocked,
     Delayed,
     InFlight,
-    /// An item of a barrier queue that is not for receivers, or not yet.
+    /// A barrier queue item that is not, or not yet, available to receivers.
     Held,
 }
 
-/// What a message of a barrier queue is, if it is not an item.
+/// The type of a barrier queue message that is not an ordinary item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueMessageRole"))]
 #[serde(rename_all = "snake_case")]
 pub enum MessageRole {
-    /// Stands for all items of its generation; so does its receipt.
+    /// Represents all items of its generation. Its receipt applies to all of them.
     Batch,
-    /// Follows the last item of its generation.
+    /// Delivered after the last item of its generation.
     Finalizer,
 }
 
-/// A message as it is received or looked at.
+/// A queue message, as returned by a receive or by a read that does not deliver it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueMessage"))]
 #[serde(into = "MessageWire", try_from = "MessageWire")]
 pub struct Message {
+    /// The message's ID.
     pub id: String,
-    /// Proof of this delivery; only who receives the message has it.
+    /// Identifies this delivery for `ack`, `nack` and `renew`. Only the receiver of the message gets it.
     pub receipt: Option<String>,
-    /// Only where messages are looked at.
+    /// The message's state. Only present when messages are read without being received.
     pub state: Option<MessageState>,
+    /// The message's payload.
     pub value: Value,
-    /// Deliveries that count, this one included.
+    /// The number of deliveries that count toward `max_deliveries`, including this one.
     pub deliveries: u32,
+    /// When the message was sent.
     pub sent: Instant,
-    /// 0 to 9.
+    /// The priority in a queue of kind `priority`: 0 to 9, highest first.
     pub priority: u8,
+    /// The message group, if any. At most one message of a group is in flight at a time.
     pub group: Option<String>,
+    /// Application-defined message headers.
     pub headers: BTreeMap<String, String>,
-    /// Not delivered after this.
+    /// When the message expires and is no longer delivered.
     pub expires: Option<Instant>,
-    /// Visible again then, or ready then; absent if only a session decides.
+    /// When the visibility timeout or delay ends. Absent if the delivery ends only with its session.
     pub until: Option<Instant>,
-    /// In flight since then.
+    /// When the current delivery began. Only present for a message in flight.
     pub since: Option<Instant>,
-    /// The session that the delivery depends on.
+    /// The session that the delivery is attached to, if any.
     pub session: Option<SessionId>,
-    /// Why the last delivery failed, in the consumer's words.
+    /// The reason that the consumer gave for the last failed delivery.
     pub reason: Option<String>,
-    /// How it came to be a dead letter.
+    /// The message's origin. Only present for a dead letter.
     pub dead: Option<DeadLetter>,
-    /// As its producer named it.
+    /// The ID that the producer gave to a barrier queue item.
     pub name: Option<String>,
+    /// The type of a barrier queue message. Absent for an ordinary item.
     pub role: Option<MessageRole>,
-    /// Of a released item of a barrier queue, and of what stands for a generation.
+    /// The generation of a released barrier queue item, or of a batch or finalizer message.
     pub generation: Option<u64>,
-    /// Which of 0..size it is.
+    /// The item's index in its released generation, starting at 0.
     pub ordinal: Option<u64>,
+    /// The number of items in the released generation.
     pub size: Option<u64>,
-    /// What the message stands for, with the role `batch`: the first items, in their order.
+    /// For the role `batch`: the first items of the generation, in order.
     pub items: Option<Vec<Message>>,
 }
 
-/// How a message came to be a dead letter.
+/// The origin of a dead letter, and why it left its queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeadLetter {
+    /// The name of the original queue.
     pub queue: String,
-    /// Its id there.
+    /// The message's ID in the original queue.
     pub id: String,
+    /// The number of deliveries from the original queue.
     pub deliveries: u32,
-    /// `max_deliveries`, `fatal`, `overflow`, or what the consumer said.
+    /// Why it became a dead letter: `max_deliveries`, `fatal`, `overflow`, or the reason that the consumer gave.
     pub reason: String,
+    /// When the message was originally sent.
     pub sent: Instant,
-    /// What it was there, and is again when it is brought back.
+    /// The original priority, which a redrive restores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
+    /// The original message group, which a redrive restores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// As its producer named it, in a barrier queue.
+    /// The ID that the producer gave to the item, if it came from a barrier queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }
@@ -203,56 +228,79 @@ pub struct DeadLetter {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct MessageWire {
+    /// The message's ID.
     id: String,
+    /// Identifies this delivery for `ack`, `nack` and `renew`. Only the receiver of the message gets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     receipt: Option<String>,
+    /// The message's state. Only present when messages are read without being received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     state: Option<MessageState>,
+    /// The value: a string for text, or embedded JSON for a JSON content type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<Box<RawValue>>,
+    /// The value in base64, instead of `value`, if it cannot be represented as text or embedded JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// The stored bytes, where `value` shows JSON without its line ends.
+    /// The exact stored bytes in base64. Only present if `value` is JSON that was reformatted to fit on one line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exact_base64: Option<String>,
+    /// The value's media type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// The number of deliveries that count toward `max_deliveries`, including this one.
     #[serde(default)]
     deliveries: u32,
+    /// When the message was sent.
     sent: Instant,
+    /// The priority in a queue of kind `priority`: 0 to 9, highest first.
     #[serde(default, skip_serializing_if = "is_zero")]
     priority: u8,
+    /// The message group, if any. At most one message of a group is in flight at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     group: Option<String>,
+    /// Application-defined message headers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     headers: BTreeMap<String, String>,
+    /// When the message expires and is no longer delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<Instant>,
+    /// When the visibility timeout or delay ends. Absent if the delivery ends only with its session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     until: Option<Instant>,
+    /// When the current delivery began. Only present for a message in flight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     since: Option<Instant>,
+    /// The session that the delivery is attached to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     session: Option<SessionId>,
+    /// The reason that the consumer gave for the last failed delivery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
+    /// The message's origin. Only present for a dead letter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dead: Option<DeadLetter>,
+    /// The ID that the producer gave to a barrier queue item.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     name: Option<String>,
+    /// The type of a barrier queue message. Absent for an ordinary item.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     role: Option<MessageRole>,
+    /// The generation of a released barrier queue item, or of a batch or finalizer message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     generation: Option<u64>,
+    /// The item's index in its released generation, starting at 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ordinal: Option<u64>,
+    /// The number of items in the released generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     size: Option<u64>,
+    /// For the role `batch`: the first items of the generation, in order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     items: Option<Vec<Message>>,
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "as serde asks")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
 fn is_zero(priority: &u8) -> bool {
     *priority == 0
 }

@@ -1,4 +1,4 @@
-//! What has to hold for a transaction to do the one thing and not the other.
+//! The comparisons that select which branch of a transaction runs.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,37 +6,37 @@ use serde_json::value::RawValue;
 
 use crate::{Key, SessionId, Value};
 
-/// One condition of a transaction.
+/// One comparison in a transaction. It checks a `key`, a `held` claim, a `session` or a `counter`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(extend("examples" = [{"key": "a", "exists": true}])))]
 #[serde(into = "CompareWire", try_from = "CompareWire")]
 pub enum Compare {
-    /// `{"key":"stock/7","value":"3"}`
+    /// Checks a key: `{"key":"stock/7","value":"3"}`.
     Key { key: Key, condition: Condition },
-    /// `{"held":"locks/deploy","token":811}`: the grant with this token is current.
+    /// Checks that the grant with this fencing token is still held: `{"held":"locks/deploy","token":811}`.
     Held { claim: String, token: u64 },
-    /// `{"session":"7587d8aa00000001"}`: the session lives.
+    /// Checks that a session is alive: `{"session":"7587d8aa00000001"}`.
     Session { session: SessionId },
-    /// `{"counter":"sold","value":3,"is":"less"}`: a counter that was never written is 0.
+    /// Checks a counter, which is 0 if it was never written: `{"counter":"sold","value":3,"is":"less"}`.
     Counter { counter: String, is: Comparison, value: i64 },
 }
 
-/// What a compare asks of a key. A key that does not exist has revisions and version 0.
+/// The property of a key that a comparison checks. A key that does not exist has revisions and version 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
     Exists(bool),
     CreateRevision(u64),
     ModRevision(u64),
     Version(u64),
-    /// The bytes are equal; content types are not compared.
+    /// The value has exactly these bytes. Content types are not compared.
     Value(Bytes),
-    /// A number or the bytes compared otherwise: `{"key":"a","version":3,"is":"greater"}` asks for a version above 3.
-    /// Not for [`Condition::Exists`].
+    /// Applies another operator than equality. For example, `{"key":"a","version":3,"is":"greater"}` requires a version
+    /// above 3. It cannot wrap [`Condition::Exists`].
     Is(Comparison, Box<Condition>),
 }
 
-/// How what is stored shall stand to what is given.
+/// A comparison operator, with the stored value on the left and the given value on the right.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -52,32 +52,46 @@ pub enum Comparison {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 struct CompareWire {
+    /// The key to check. Also give exactly one of `exists`, `create_revision`, `mod_revision`, `version` and `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The key in base64, instead of `key`, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
+    /// Whether the key must exist or must not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     exists: Option<bool>,
+    /// The creation revision to compare with. It is 0 for a key that does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     create_revision: Option<u64>,
+    /// The modification revision to compare with. It is 0 for a key that does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     mod_revision: Option<u64>,
+    /// The version to compare with. It is 0 for a key that does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
+    /// The value to compare a key with, or the integer to compare a counter with.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Box<RawValue>>,
+    /// The value in base64, instead of `value`, if it cannot be represented as text or embedded JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+    /// Determines how `value` is decoded. Content types themselves are not compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// The comparison operator, `equal` by default. Not allowed with `exists`, `held` or `session`.
     #[serde(skip_serializing_if = "Option::is_none")]
     is: Option<Comparison>,
+    /// The claim that must still be held, such as `locks/deploy`. Requires `token`.
     #[serde(skip_serializing_if = "Option::is_none")]
     held: Option<String>,
+    /// The fencing token of the `held` claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<u64>,
+    /// The session that must be alive.
     #[serde(skip_serializing_if = "Option::is_none")]
     session: Option<SessionId>,
+    /// The name of the counter to compare with `value`. A counter that was never written is 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     counter: Option<String>,
 }
@@ -130,7 +144,8 @@ impl CompareWire {
             return Err("a compare of a counter takes counter, value and is".to_owned());
         }
         let value = value.get();
-        let value = value.parse().map_err(|_| format!("value is a whole number here: value={value}"))?;
+        let value =
+            value.parse().map_err(|_| format!("a counter's value must be an integer: value={value}"))?;
         Ok(Compare::Counter { counter, is: is.unwrap_or_default(), value })
     }
 }
@@ -161,7 +176,7 @@ impl TryFrom<CompareWire> for Compare {
             (Some(key), None, None, None, Some(condition)) if conditions.is_empty() => {
                 let condition = match (wire.is, condition) {
                     (None, condition) => condition,
-                    (Some(_), Condition::Exists(_)) => return Err("exists does not take is".to_owned()),
+                    (Some(_), Condition::Exists(_)) => return Err("the field is cannot be combined with exists".to_owned()),
                     (Some(is), condition) => Condition::Is(is, Box::new(condition)),
                 };
                 Ok(Self::Key { key, condition })
@@ -171,8 +186,10 @@ impl TryFrom<CompareWire> for Compare {
                 .to_owned()),
             (None, Some(claim), Some(token), None, None) if !has_stray => Ok(Self::Held { claim, token }),
             (None, None, None, Some(session), None) if !has_stray => Ok(Self::Session { session }),
-            _ => Err("a compare is {key and one condition}, {held, token}, {session} or {counter, value}"
-                .to_owned()),
+            _ => {
+                Err("a compare must be {key and one condition}, {held, token}, {session} or {counter, value}"
+                    .to_owned())
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a transaction does: operations of keys and of recipes.
+//! The operations that a transaction can perform on keys and on other resources.
 
 use std::collections::BTreeMap;
 
@@ -16,48 +16,54 @@ use crate::{Key, SessionId, Span, Value};
 pub enum Operation {
     /// `{"op":"get","key":"a"}`
     Get { key: Key },
-    /// `{"op":"put","key":"a","value":"1"}`; `keep_session` keeps the session the key already lives with.
+    /// `{"op":"put","key":"a","value":"1"}`. With `keep_session`, the key stays attached to its current session.
     Put { key: Key, value: Value, session: Option<SessionId>, keep_session: bool },
     /// `{"op":"delete","key":"a"}`
     Delete { key: Key },
     /// `{"op":"delete","prefix":"a/"}`
     DeletePrefix { prefix: Key },
-    /// `{"op":"release","lock":"deploy","session":"7587d8aa00000001"}`: what that session holds, or its place in the line;
-    /// with `token` only that grant. Also `"semaphore":"pool"` and `"election":"cron"`.
+    /// `{"op":"release","lock":"deploy","session":"7587d8aa00000001"}` releases the session's hold or its position in
+    /// the wait queue. With `token`, it releases only that grant. `"semaphore"` or `"election"` can replace `"lock"`.
     Release { holding: Holding, session: SessionId, token: Option<u64> },
-    /// `{"op":"add","counter":"sold","delta":1}`, within `min` and `max`.
+    /// `{"op":"add","counter":"sold","delta":1}`. The result must be within `min` and `max`.
     Add { counter: String, delta: i64, min: Option<i64>, max: Option<i64> },
     /// `{"op":"send","queue":"ship","value":"order/1"}`
     Send { queue: String, message: Outgoing },
-    /// `{"op":"publish","topic":"orders.paid","value":"1"}`; `message_key` says what the message is about.
+    /// `{"op":"publish","topic":"orders.paid","value":"1"}`. `message_key` sets the message's key.
     Publish { topic: String, value: Value, message_key: Option<String>, ttl: Option<Span> },
-    /// `{"op":"ack","queue":"in","receipt":"r1:812-0.830"}`; a stale receipt refuses the transaction.
+    /// `{"op":"ack","queue":"in","receipt":"r1:812-0.830"}`. A stale receipt fails the whole transaction.
     Ack { queue: String, receipt: String },
-    /// `{"op":"ack","topic":"orders","subscription":"mail","receipt":"r1:…"}`; likewise.
+    /// `{"op":"ack","topic":"orders","subscription":"mail","receipt":"r1:…"}`. A stale receipt fails the whole
+    /// transaction.
     AckSubscription { topic: String, subscription: String, receipt: String },
     /// A send or a publish with `"headers":{"trace":"7f"}`.
     WithHeaders { operation: Box<Operation>, headers: BTreeMap<String, String> },
 }
 
-/// What a session can hold and give back.
+/// The object that a release operation applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holding {
     Lock(String),
     /// All permits of the session.
     Semaphore(String),
-    /// Leadership: it resigns.
+    /// The leadership of an election. Releasing it resigns.
     Election(String),
 }
 
-/// A message on its way into a queue.
+/// A message that a transaction sends to a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outgoing {
+    /// The message's payload.
     pub value: Value,
+    /// The message group. At most one message of a group is in flight at a time.
     pub group: Option<String>,
-    /// 0 to 9, the highest first; in queues of kind priority.
+    /// The priority in a queue of kind `priority`: 0 to 9, highest first.
     pub priority: Option<u8>,
+    /// How long to wait before the first delivery.
     pub delay: Option<Span>,
+    /// The time after which the message expires.
     pub ttl: Option<Span>,
+    /// A deduplication ID. Within the queue's `dedup_window`, sends with the same ID count as one message.
     pub dedup_id: Option<String>,
 }
 
@@ -67,71 +73,100 @@ impl From<Value> for Outgoing {
     }
 }
 
-/// All members of all operations; which of them an operation takes is in [`MEMBERS`].
+/// The union of all operations' JSON fields. [`FIELDS_BY_OP`] lists which fields each operation accepts.
 #[derive(Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 struct OperationWire {
+    /// The operation: `get`, `put`, `delete`, `release`, `add`, `send`, `publish` or `ack`.
     op: String,
+    /// For `get`, `put` and `delete`: the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The key in base64, instead of `key`, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
+    /// For `delete`, instead of `key`: delete all keys with this prefix.
     #[serde(skip_serializing_if = "Option::is_none")]
     prefix: Option<String>,
+    /// The prefix in base64, instead of `prefix`, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     prefix_base64: Option<String>,
+    /// For `put`, `send` and `publish`: the value, as a string for text or as embedded JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Box<RawValue>>,
+    /// The value in base64, instead of `value`, if it cannot be represented as text or embedded JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+    /// The value's media type.
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// For `release`: the lock's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     lock: Option<String>,
+    /// For `release`: the semaphore's name. All of the session's permits are released.
     #[serde(skip_serializing_if = "Option::is_none")]
     semaphore: Option<String>,
+    /// For `release`: the name of the election to resign from.
     #[serde(skip_serializing_if = "Option::is_none")]
     election: Option<String>,
+    /// For `put`: the session to attach the key to. For `release`: the session that holds or waits.
     #[serde(skip_serializing_if = "Option::is_none")]
     session: Option<SessionId>,
+    /// For `release`: release only the grant with this fencing token.
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<u64>,
+    /// For `put`: keep the key attached to its current session.
     #[serde(skip_serializing_if = "Option::is_none")]
     keep_session: Option<bool>,
+    /// For `add`: the counter's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     counter: Option<String>,
+    /// For `add`: the amount to add, 1 by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     delta: Option<i64>,
+    /// For `add`: the lowest allowed result.
     #[serde(skip_serializing_if = "Option::is_none")]
     min: Option<i64>,
+    /// For `add`: the highest allowed result.
     #[serde(skip_serializing_if = "Option::is_none")]
     max: Option<i64>,
+    /// For `send` and `ack`: the queue's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     queue: Option<String>,
+    /// For `send`: the message group.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
+    /// For `send`: the priority, 0 to 9, highest first.
     #[serde(skip_serializing_if = "Option::is_none")]
     priority: Option<u8>,
+    /// For `send`: how long to wait before the first delivery.
     #[serde(skip_serializing_if = "Option::is_none")]
     delay: Option<Span>,
+    /// For `send` and `publish`: the time after which the message expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<Span>,
+    /// For `send`: a deduplication ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     dedup_id: Option<String>,
+    /// For `publish`, and for `ack` with `subscription`: the topic's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     topic: Option<String>,
+    /// For `publish`: the message's key.
     #[serde(skip_serializing_if = "Option::is_none")]
     message_key: Option<String>,
+    /// For `ack`: the delivery's receipt. A stale receipt fails the whole transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     receipt: Option<String>,
+    /// For `ack` with `topic`: the subscription's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     subscription: Option<String>,
+    /// For `send` and `publish`: application-defined message headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     headers: Option<BTreeMap<String, String>>,
 }
 
-/// The operations and the members each takes; `key`, `prefix` and `value` stand for their `_base64` as well.
+/// The JSON fields that each operation accepts. `key`, `prefix` and `value` include their `_base64` variants.
 const MEMBERS: &[(&str, &[&str])] = &[
     ("get", &["key"]),
     ("put", &["key", "value", "content_type", "session", "keep_session"]),
@@ -144,8 +179,9 @@ const MEMBERS: &[(&str, &[&str])] = &[
 ];
 
 impl Operation {
-    /// As in `op`.
+    /// Returns the operation's name, as in the JSON field `op`.
     #[must_use]
+    #[doc(alias = "name")]
     pub const fn word(&self) -> &'static str {
         match self {
             Self::Get { .. } => "get",
@@ -218,7 +254,7 @@ impl OperationWire {
         (self.value, self.value_base64, self.content_type) = optional_members(Some(value));
     }
 
-    /// The members that are present, by name, without `op`.
+    /// Returns the names of the fields that are present, except `op`.
     fn members(&self) -> impl Iterator<Item = &'static str> {
         [
             ("key", self.key.is_some() || self.key_base64.is_some()),

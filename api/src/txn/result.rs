@@ -1,4 +1,4 @@
-//! What came of each operation of a transaction.
+//! The results of the operations of a transaction.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,7 @@ pub enum OperationResult {
     Publish { seq: u64 },
     /// `{"op":"ack"}`
     Ack,
-    /// Of an operation that this version does not know.
+    /// The result of an operation that this version does not know.
     Other { op: String },
 }
 
@@ -34,20 +34,28 @@ pub enum OperationResult {
 #[serde(default)]
 #[allow(clippy::option_option, reason = "`entry` is absent, null or an entry")]
 struct ResultWire {
+    /// The operation that this is the result of.
     op: String,
+    /// For `get`: the entry, or null if the key does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(extend("x-null" = true)))]
     entry: Option<Option<Entry>>,
+    /// For `put`: the key's new version.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
+    /// For `delete`: the number of keys deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     deleted: Option<u64>,
+    /// For `add`: the counter's new value.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<i64>,
+    /// For `add`: the counter's previous value.
     #[serde(skip_serializing_if = "Option::is_none")]
     previous: Option<i64>,
+    /// For `send`: the message's ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
+    /// For `publish`: the message's sequence number.
     #[serde(skip_serializing_if = "Option::is_none")]
     seq: Option<u64>,
 }
