@@ -1,4 +1,4 @@
-//! The objects of a family, whoever they belong to.
+//! Lists, watches and bulk-deletes the objects of one resource type.
 
 use std::marker::PhantomData;
 
@@ -10,8 +10,9 @@ use crate::call::Call;
 use crate::session::all_pages;
 use crate::{Coracle, Error, WatchBuilder};
 
-/// The objects of one family that are there: queues, topics, barriers, latches, counters, groups, fences.
+/// All objects of one resource type: queues, topics, barriers, latches, counters, groups or fences.
 #[derive(Debug, Clone)]
+#[doc(alias = "collection")]
 pub struct All<T> {
     client: Coracle,
     path: &'static str,
@@ -23,7 +24,7 @@ impl<T: DeserializeOwned + Send + Sync + 'static> All<T> {
         Self { client, path, of: PhantomData }
     }
 
-    /// Those whose names begin with `prefix`, in the order of their names, as of one revision.
+    /// Lists the objects whose names start with `prefix`, sorted by name and read at a single revision.
     ///
     /// # Errors
     /// See [`Error`].
@@ -31,17 +32,17 @@ impl<T: DeserializeOwned + Send + Sync + 'static> All<T> {
         all_pages(&self.client, &Call::get(self.path).query("prefix", prefix)).await
     }
 
-    /// Follow those whose names begin with `prefix`.
+    /// Watches the objects whose names start with `prefix`.
     pub fn watch(&self, prefix: &str) -> WatchBuilder<T> {
         WatchBuilder::new(self.client.clone(), Call::get(self.path).query("prefix", prefix))
     }
 }
 
-/// Those that stay until they are deleted can be deleted together.
+/// Implements `delete_prefix` for the resource types whose objects exist until they are deleted.
 macro_rules! deleted_together {
     ($($Object:ty),*) => {$(
         impl All<$Object> {
-            /// Delete all whose names begin with `prefix`; an empty prefix means all of them.
+            /// Deletes all objects whose names start with `prefix`. An empty prefix deletes all of them.
             ///
             /// # Errors
             /// See [`Error`].

@@ -1,4 +1,4 @@
-//! Who may do what: roles, users, tokens, and whether the cluster is closed.
+//! Manages roles, users and access tokens, and enables or disables authentication.
 
 use coracle_api::auth::{
     Check, DryRun, Init, LoggedIn, Login, LoginInfo, Me, MeV2, OwnTokenConfig, PasswordChange, Role,
@@ -13,36 +13,44 @@ use crate::escape::escape;
 use crate::session::all_pages;
 use crate::{Coracle, Error};
 
-/// Calls about access. Those that concern other principals need `read access` to read, and `admin *` to change. See [`Error`] for what can go wrong.
+/// The authentication and authorization API. All methods can fail with an [`Error`].
+///
+/// Reading other principals requires the permission `read access`, and changing them requires `admin *`.
 #[derive(Debug, Clone)]
 pub struct Auth {
     client: Coracle,
 }
 
-/// What a change expects of the role or user that has its name.
+/// A precondition on the existing role or user that a write would replace.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[doc(alias = "precondition")]
 pub enum Expect {
+    /// No precondition.
     #[default]
     Anything,
+    /// It must not exist.
     Absent,
+    /// It must exist.
     Present,
-    /// Its last change was this one.
+    /// It must have been last changed at this revision.
     Revision(u64),
 }
 
-/// A new token. It is good for nothing until a cluster is given it.
+/// Generates a random access token. It is not valid until it is registered with a cluster.
 #[must_use]
+#[doc(alias = "generate_token")]
 pub fn draw_token() -> Secret {
     Secret::token(rand::random())
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once, on the type")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Auth {
     pub(crate) fn new(client: Coracle) -> Self {
         Self { client }
     }
 
-    /// Who we are taken for, and what we may do.
+    /// Returns the caller's identity and permissions.
+    #[doc(alias = "whoami")]
     pub async fn me(&self) -> Result<Me, Error> {
         self.client.ask(Call::get("/v1/auth/me")).await
     }
@@ -59,7 +67,7 @@ impl Auth {
         rotation.token = self.given_or_generated(rotation.token.as_ref());
         let call = Call::new(Method::POST, "/v1/auth/rotate").json(&rotation)?.repeatable();
         match (self.ask_for_secret(call.clone()).await, &rotation.token) {
-            // An attempt whose response was lost may have ended the old secret.
+            // An earlier attempt whose response was lost may already have invalidated the old secret.
             (Err(error), Some(new)) if error.code() == Some(Code::Unauthenticated) => {
                 Self::new(self.client.with_token(new)?).ask_for_secret(call).await.map_err(|_| error)
             }
@@ -100,38 +108,41 @@ impl Auth {
         self.whole_list(path("users", user) + "/logins").await
     }
 
+    /// Returns whether authentication is enabled.
     pub async fn status(&self) -> Result<Status, Error> {
         self.client.ask(Call::get("/v1/auth/status")).await
     }
 
-    /// A token for a password, to be handed on. A client with [`crate::Builder::password`] logs in by itself.
+    /// Exchanges a password for a token, for example to pass to another program. A client configured with
+    /// [`crate::Builder::password`] logs in automatically.
     pub async fn login(&self, user: &str, password: &Secret) -> Result<LoggedIn, Error> {
         let login = Login { user: user.to_owned(), password: self.sent(password, "PASSWORD") };
         self.ask_for_secret(Call::new(Method::POST, "/v1/auth/login").json(&login)?.repeatable()).await
     }
 
-    /// End the login whose token this client has.
+    /// Ends the login whose token this client uses.
     pub async fn logout(&self) -> Result<Deleted, Error> {
         self.client.ask(Call::change(Method::POST, "/v1/auth/logout")).await
     }
 
-    /// Change one's own password, which ends one's logins.
+    /// Changes a user's password, given the current one. This ends all of that user's logins.
     pub async fn change_password(&self, user: &str, old: &Secret, new: &Secret) -> Result<User, Error> {
         let (password, new_password) = (self.sent(old, "PASSWORD"), self.sent(new, "NEW_PASSWORD"));
         let change = PasswordChange { user: user.to_owned(), password, new_password };
         self.client.ask(Call::new(Method::PUT, "/v1/auth/password").json(&change)?).await
     }
 
-    /// Close an open cluster, with this as the token of its administrator: [draw](draw_token) it, and store it first. The
-    /// call can be repeated by a client that has the token.
+    /// Enables authentication, with `token` as the first admin token. [Generate](draw_token) and store the token first.
+    /// A client that has the token can safely repeat the call.
     pub async fn init(&self, token: &Secret) -> Result<Token, Error> {
         let init = Init { token: self.sent(token, "TOKEN") };
-        // If the answer to one attempt is lost, the next finds the cluster closed.
+        // Authenticate with the new token: if a response is lost, the retry finds authentication already enabled.
         let administrator = Self::new(self.client.with_token(token)?);
         administrator.ask_for_secret(Call::new(Method::POST, "/v1/auth/init").json(&init)?.repeatable()).await
     }
 
-    /// Close a cluster that has an administrator, or open it to everybody.
+    /// Enables (`true`) or disables (`false`) authentication. Enabling it requires an existing administrator.
+    #[doc(alias("enable authentication", "disable authentication"))]
     pub async fn set_closed(&self, closed: bool) -> Result<Status, Error> {
         self.client.ask(Call::change(Method::PUT, "/v1/auth/status").json(&Status { closed })?).await
     }
@@ -144,12 +155,12 @@ impl Auth {
         self.client.ask(Call::get(path("roles", name))).await
     }
 
-    /// Make a role, or replace its rules and limits.
+    /// Creates a role, or replaces its rules and limits.
     pub async fn set_role(&self, name: &str, role: &RoleConfig, expect: Expect) -> Result<Role, Error> {
         self.client.ask(put("roles", name, expect).json(role)?).await
     }
 
-    /// Remove a role, from all that have it.
+    /// Deletes a role and removes it from all principals.
     pub async fn delete_role(&self, name: &str) -> Result<Deleted, Error> {
         self.client.ask(Call::change(Method::DELETE, path("roles", name))).await
     }
@@ -182,13 +193,13 @@ impl Auth {
         self.client.ask(Call::get(path("users", name))).await
     }
 
-    /// Make a user, or change what is named.
+    /// Creates a user, or updates the fields that are set in `user`.
     pub async fn set_user(&self, name: &str, user: &UserConfig, expect: Expect) -> Result<User, Error> {
         let password = user.password.as_ref().map(|password| self.sent(password, "NEW_PASSWORD"));
         self.client.ask(put("users", name, expect).json(&UserConfig { password, ..user.clone() })?).await
     }
 
-    /// Remove a user, with its tokens.
+    /// Deletes a user and its tokens.
     pub async fn delete_user(&self, name: &str) -> Result<Deleted, Error> {
         self.client.ask(Call::change(Method::DELETE, path("users", name))).await
     }
@@ -197,7 +208,7 @@ impl Auth {
         all_pages(&self.client, &Call::get("/v1/auth/tokens")).await
     }
 
-    /// A token, without its secret.
+    /// Returns a token's details, without its secret.
     pub async fn token(&self, name: &str) -> Result<Token, Error> {
         self.client.ask(Call::get(path("tokens", name))).await
     }
@@ -212,12 +223,13 @@ impl Auth {
         self.client.ask(Call::get(path("tokens", name))).await
     }
 
-    /// Make a token; only this answer has its secret. Unless one is given it is drawn here, so that a retry makes no second.
+    /// Creates a token. Only this response contains the secret. If `token` has no secret, the client generates one, so
+    /// that a retry cannot create a second token.
     pub async fn new_token(&self, name: &str, token: &TokenConfig) -> Result<Token, Error> {
         self.put_token(name, token, false).await
     }
 
-    /// The same, and end the one that has this name.
+    /// Like [`Self::new_token`], but revokes an existing token of the same name.
     pub async fn replace_token(&self, name: &str, token: &TokenConfig) -> Result<Token, Error> {
         self.put_token(name, token, true).await
     }
@@ -238,21 +250,22 @@ impl Auth {
         given.or_else(|| (!self.client.transport.show_only).then(draw_token))
     }
 
-    /// A list that is never split into pages.
+    /// Fetches a list that the server never paginates.
     async fn whole_list<T: DeserializeOwned>(&self, path: String) -> Result<Vec<T>, Error> {
         Ok(self.client.ask::<coracle_api::Page<T>>(Call::get(path)).await?.items)
     }
 
-    /// A secret as it goes into a body. A call that is only shown has a variable of the shell in its place.
+    /// Returns the secret to put in a request body. In `show_only` mode, this is a placeholder for the shell
+    /// `variable`.
     fn sent(&self, secret: &Secret, variable: &str) -> Secret {
         let is_hidden = self.client.transport.show_only && !secret.0.is_empty();
         if is_hidden { Secret(crate::curl::variable(variable)) } else { secret.clone() }
     }
 
-    /// What is wrong with the answer is said without quoting it.
+    /// Sends a call whose response contains a secret. A parse error does not quote the response body.
     async fn ask_for_secret<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
         let answer = self.client.send(call).await?;
-        let strange = |_| Error::Protocol(format!("it has no token status={}", answer.status));
+        let strange = |_| Error::Protocol(format!("the body contains no token status={}", answer.status));
         serde_json::from_slice(&answer.body).map_err(strange)
     }
 }

@@ -1,18 +1,18 @@
-//! Waiting between attempts: full jitter from 50 ms up to 5 s.
+//! Exponential backoff with full jitter. The ceiling grows from 50 ms to 5 s.
 
 use std::time::Duration;
 
 const FIRST: Duration = Duration::from_millis(50);
 const LAST: Duration = Duration::from_secs(5);
 
-/// How long to wait before the next attempt.
+/// Computes the delay before the next attempt.
 #[derive(Debug, Default)]
 pub(crate) struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
-    /// A random wait below the current ceiling, which doubles with each call.
+    /// Returns a random delay below the current ceiling, which doubles with each call.
     pub(crate) fn next(&mut self) -> Duration {
         let ceiling = FIRST.saturating_mul(1 << self.failures.min(10)).min(LAST);
         self.failures += 1;

@@ -1,4 +1,4 @@
-//! Barriers: gates to wait at, and meetings to enter and leave.
+//! Barriers: waiting at a gate, and entering and leaving cyclic and double barriers.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::lock::STEP;
 use crate::ticket::{Name, Ticket};
 use crate::{Coracle, Error, Session, WatchBuilder};
 
-/// A barrier. For what can go wrong see [`Error`].
+/// A handle to one barrier. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Barrier {
     client: Coracle,
@@ -22,27 +22,28 @@ pub struct Barrier {
     ttl: Option<api::Span>,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once, on the type")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Barrier {
     pub(crate) fn new(client: Coracle, name: String) -> Self {
         let path = format!("/v1/barriers/{}", escape(name.as_bytes()));
         Self { client, name, path, ttl: None }
     }
 
-    /// If it is made: it goes so long after its last use. Otherwise it stays until it is deleted.
+    /// Sets the TTL for [`Self::create`]: the barrier is deleted this long after its last use. By default it never
+    /// expires.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl.into());
         self
     }
 
-    /// Make it. Made already as it is, nothing happens.
+    /// Creates the barrier. Does nothing if it already exists with the same configuration.
     pub async fn create(&self, config: &api::BarrierConfig) -> Result<api::Barrier, Error> {
         let new = api::NewBarrier { ttl: self.ttl, ..config.clone().into() };
         self.client.ask(Call::change(Method::PUT, &self.path).json(&new)?).await
     }
 
-    /// Who is there, and who is missing.
+    /// Returns the barrier's state, including which participants are present and which are missing.
     pub async fn show(&self) -> Result<api::Barrier, Error> {
         self.client.ask(Call::get(&self.path)).await
     }
@@ -51,15 +52,15 @@ impl Barrier {
         self.client.ask(Call::change(Method::DELETE, &self.path)).await
     }
 
-    /// Come under this name, and wait for the others. With [`Enter::session`] or [`Enter::ttl`] the arrival lives with
-    /// that; without, it stays until its generation is over.
+    /// Prepares to enter the barrier as participant `id`. With [`Enter::session`] or [`Enter::ttl`], the arrival is
+    /// attached to a session. Otherwise it lasts until its generation ends.
     pub fn enter(&self, id: impl Into<String>) -> Enter {
         let (session, ttl, generation) = (None, None, None);
         Enter { barrier: self.clone(), id: id.into(), session, ttl, wait: Duration::ZERO, generation }
     }
 
-    /// Be out of a double barrier, and wait until all are. `Ok` with [`api::Leaving::inside`] above 0: the time is over and
-    /// others are still inside.
+    /// Leaves a double barrier and waits up to `wait` for the others to leave. If the wait times out, the result is
+    /// `Ok` with [`api::Leaving::inside`] above 0.
     pub async fn leave(&self, id: &str, wait: Duration) -> Result<api::Leaving, Error> {
         let end = Instant::now().checked_add(wait);
         let mut generation = None;
@@ -75,20 +76,20 @@ impl Barrier {
         }
     }
 
-    /// Open a gate; one that is not there is made.
+    /// Opens a gate, creating it if it does not exist.
     pub async fn open(&self) -> Result<api::Gate, Error> {
         self.client.ask(Call::change(Method::POST, format!("{}/open", self.path))).await
     }
 
-    /// Close a gate; one that is not there is made.
+    /// Closes a gate, creating it if it does not exist.
     pub async fn close(&self) -> Result<api::Gate, Error> {
         self.client.ask(Call::change(Method::POST, format!("{}/close", self.path))).await
     }
 
-    /// Wait until a gate opens; an opening between two requests is not missed. [`Duration::MAX`] waits without end.
+    /// Waits until a gate opens. An opening between two polls is not missed. [`Duration::MAX`] waits indefinitely.
     ///
     /// # Errors
-    /// `barrier_waiting` or `barrier_not_found` when the time is over.
+    /// `barrier_waiting` or `barrier_not_found` if the wait times out.
     pub async fn wait_open(&self, wait: Duration) -> Result<api::Gate, Error> {
         let end = Instant::now().checked_add(wait);
         let mut after = None;
@@ -110,7 +111,7 @@ impl Barrier {
         }
     }
 
-    /// Follow it.
+    /// Watches the barrier.
     pub fn watch(&self) -> WatchBuilder<api::Barrier> {
         WatchBuilder::new(self.client.clone(), Call::get(&self.path))
     }
@@ -122,9 +123,9 @@ impl Barrier {
     }
 }
 
-/// An arrival to be made.
+/// A builder for entering a barrier. Finish it with [`Enter::wait_for_all`].
 #[derive(Debug, Clone)]
-#[must_use = "one comes by wait_for_all()"]
+#[must_use = "call wait_for_all() to enter the barrier"]
 pub struct Enter {
     barrier: Barrier,
     id: String,
@@ -135,40 +136,41 @@ pub struct Enter {
 }
 
 impl Enter {
-    /// The arrival lives with this session: if it is lost, a cyclic barrier breaks for the others.
+    /// Attaches the arrival to `session`. If the session is lost, a cyclic barrier breaks for the other participants.
     pub fn session(self, session: &Session) -> Self {
         self.session_id(session.id())
     }
 
-    /// The arrival lives with this session.
+    /// Like [`Self::session`], with a session ID.
     pub fn session_id(mut self, session: SessionId) -> Self {
         self.session = Some(session);
         self
     }
 
-    /// The arrival lives with a session of its own, so long after the last request. Whoever is inside a double barrier is out
-    /// after that.
+    /// Attaches the arrival to a private session that expires `ttl` after the last request. A participant inside a
+    /// double barrier is then removed.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// How long to wait. Zero, the default, comes only if it is the last one. [`Duration::MAX`] waits without end.
+    /// Sets how long to wait. With zero, the default, entering succeeds only for the last participant.
+    /// [`Duration::MAX`] waits indefinitely.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
     }
 
-    /// Come, and wait until all have. Dropping the future steps out; that breaks a cyclic barrier for the
-    /// others, as does a wait that runs out.
+    /// Enters the barrier and waits for all participants. Dropping the future or timing out withdraws the arrival,
+    /// which breaks a cyclic barrier for the others.
     ///
     /// # Errors
-    /// `barrier_broken` if this time does not come to pass, `barrier_waiting` without a wait, [`Error::NotAcquired`]
-    /// after one; see [`Error`].
+    /// `barrier_broken` if the generation breaks. If participants are missing, `barrier_waiting` without a wait and
+    /// [`Error::NotAcquired`] after one. See [`Error`] for other failures.
     pub async fn wait_for_all(mut self) -> Result<api::Entered, Error> {
         let end = Instant::now().checked_add(self.wait);
         let client = &self.barrier.client;
-        // The server takes no name for an arrival whose session it makes itself.
+        // The server does not accept a claim name for an arrival with a private session.
         let name = if self.ttl.is_some() { Name::NONE } else { Name::draw(client) };
         let step_out = self.barrier.leave_call(&self.id, self.session);
         let mut ticket =

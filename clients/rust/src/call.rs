@@ -1,4 +1,4 @@
-//! One call: what is sent, the same on every attempt.
+//! Describes an API call. The same request is sent on every attempt.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -13,24 +13,24 @@ use crate::escape::escape;
 use crate::transport::ENDLESS;
 use crate::{Error, Fence};
 
-/// The most that a server takes for a wait, and between two heartbeats.
+/// The longest `wait` and heartbeat interval that a server accepts.
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_mins(10);
 
-/// A request, independent of the node it goes to.
+/// An API request, independent of the node that it is sent to.
 #[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) method: Method,
-    /// Path and query, escaped.
+    /// The percent-encoded path and query.
     pub(crate) path: String,
     pub(crate) headers: Vec<(Cow<'static, str>, String)>,
     pub(crate) body: Option<Bytes>,
-    /// How long the server may take on top of the usual, because it was asked to wait.
+    /// How long the server is asked to wait. It is added to the timeouts.
     pub(crate) wait: Duration,
-    /// It bears being repeated without a key.
+    /// Whether the call is safe to retry even without an idempotency key.
     pub(crate) is_repeatable: bool,
 }
 
-/// Without headers and body, which may be secret.
+/// Omits the headers and body, which may contain secrets.
 impl std::fmt::Debug for Call {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", self.method, self.path)
@@ -53,7 +53,7 @@ impl Call {
         Self::new(Method::GET, path)
     }
 
-    /// A change: it carries a fresh `Idempotency-Key`, so that any number of attempts has one effect.
+    /// Creates a write with a new `Idempotency-Key`, so that it is applied at most once however often it is retried.
     pub(crate) fn change(method: Method, path: impl Into<String>) -> Self {
         Self::new(method, path).header("idempotency-key", uuid::Uuid::now_v7().to_string())
     }
@@ -67,13 +67,13 @@ impl Call {
         self
     }
 
-    /// Something that travels with a message.
+    /// Adds a message header, sent as `Coracle-Meta-{name}`.
     pub(crate) fn meta(mut self, name: &str, value: &str) -> Self {
         self.headers.push((format!("coracle-meta-{name}").into(), value.to_owned()));
         self
     }
 
-    /// Add `name=value` to the query; the value may be any bytes.
+    /// Appends `name=value` to the query. The value may be arbitrary bytes.
     pub(crate) fn query(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
         let separator = if self.path.contains('?') { '&' } else { '?' };
         let _ = write!(self.path, "{separator}{name}={}", escape(value.as_ref()));
@@ -91,7 +91,7 @@ impl Call {
         if set { self.query(name, "true") } else { self }
     }
 
-    /// The mutation happens only while these claims are current.
+    /// Makes the write conditional on these claims still being held.
     pub(crate) fn fences(self, fences: &[Fence]) -> Self {
         fences.iter().fold(self, |call, fence| call.header("if-held", fence.to_string()))
     }
@@ -106,37 +106,37 @@ impl Call {
         Ok(self.body(body.into(), "application/json"))
     }
 
-    /// Ask the server to wait, and be patient for as long.
+    /// Asks the server to wait up to `wait`, and extends the timeouts accordingly.
     pub(crate) fn waiting(mut self, wait: Duration) -> Self {
         self.wait = if wait >= ENDLESS { LONGEST_WAIT } else { wait };
         let wait = Span::from(self.wait).to_string();
         self.query("wait", wait)
     }
 
-    /// Wait only for what is `left` of the time; never for no time, which is another kind of call.
+    /// Reduces the wait to `left`, but never to zero, which would make it a non-waiting call.
     pub(crate) fn shorten_wait(&mut self, left: Duration) {
         let left = left.max(Duration::from_millis(1)).min(self.wait);
-        // In names and values `=` is escaped.
+        // User data cannot match here, because `=` is percent-encoded in names and values.
         let asked = |wait: Duration| format!("wait={}", Span::from(wait));
         self.path = self.path.replacen(&asked(self.wait), &asked(left), 1);
         self.wait = left;
     }
 
-    /// The same read from the answering node alone.
+    /// Converts the call to a stale read, which the responding node serves from its own state. Fails for a write.
     pub(crate) fn stale(&self) -> Result<Self, Error> {
         if !self.is_read() {
-            let why = "this would change something, and --stale (`stale` in Rust) is only for looking";
+            let why = "this is a write, but --stale (`stale` in Rust) allows only reads";
             return Err(Error::Invalid(why.to_owned()));
         }
-        // What a node says of itself never needs a leader.
+        // A node answers these routes about itself, without the leader.
         let family = self.bare_path().strip_prefix("/v1/").and_then(|path| path.split('/').next());
         let is_own = matches!(family, None | Some("members" | "limits" | "maintenance"));
-        // In names and values `=` is escaped.
+        // User data cannot match here, because `=` is percent-encoded in names and values.
         let is_said = self.path.contains("consistency=");
         Ok(if is_own || is_said { self.clone() } else { self.clone().query("consistency", "stale") })
     }
 
-    /// The path without its query.
+    /// Returns the path without the query.
     pub(crate) fn bare_path(&self) -> &str {
         self.path.split('?').next().unwrap_or_default()
     }
@@ -145,24 +145,24 @@ impl Call {
         self.method == Method::GET || self.method == Method::HEAD
     }
 
-    /// Whether a closed cluster takes it from anybody.
+    /// Returns whether the route needs no credentials even when authentication is enabled.
     pub(crate) fn is_public(&self) -> bool {
         matches!(self.bare_path(), "/version" | "/readyz" | "/v1/auth/login" | "/v1/auth/password")
     }
 
-    /// Whether it keeps a session, a registration or a delivery alive.
+    /// Returns whether the call renews a session, a registration or a delivery.
     pub(crate) fn is_renewal(&self) -> bool {
         self.method == Method::POST && self.bare_path().ends_with("/renew")
     }
 
-    /// Whether any number of attempts has the effect of one.
+    /// Returns whether the call is idempotent, and therefore safe to retry.
     pub(crate) fn is_repeatable(&self) -> bool {
         self.is_repeatable
             || self.is_read()
             || self.headers.iter().any(|(name, _)| *name == "idempotency-key")
     }
 
-    /// The same with a key that was made after this time, in milliseconds of the Unix epoch.
+    /// Replaces the idempotency key with one whose timestamp is later than `time` (milliseconds since the Unix epoch).
     pub(crate) fn made_after(mut self, time: u64) -> Self {
         for (name, key) in &mut self.headers {
             if *name == "idempotency-key" {
@@ -175,9 +175,9 @@ impl Call {
         self
     }
 
-    /// The curl command that makes this call at `base`.
+    /// Returns the equivalent curl command for the base URL `base`.
     pub(crate) fn as_curl(&self, base: &str) -> String {
-        // A fresh key in a command to copy would make the second run a replay of the first.
+        // Omit the idempotency key, or running the command again would only replay the first response.
         let headers = self.headers.iter().filter(|(name, _)| name != "idempotency-key");
         let headers: Vec<_> = headers.map(|(name, value)| (&**name, &**value)).collect();
         let line =

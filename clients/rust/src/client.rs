@@ -1,4 +1,4 @@
-//! The client itself: endpoints, settings, one method for each family.
+//! The client, [`Coracle`], with one accessor for each resource type.
 
 mod builder;
 
@@ -22,8 +22,9 @@ use crate::{
     WatchBuilder,
 };
 
-/// A client of one cluster. Cheap to clone; all clones share connections and the endpoint in use.
+/// A client of one cluster. Cloning is cheap, and all clones share connections and the current endpoint.
 #[derive(Debug, Clone)]
+#[doc(alias = "Client")]
 pub struct Coracle {
     pub(crate) transport: Shared,
     pub(crate) under_way: Arc<UnderWay>,
@@ -32,7 +33,7 @@ pub struct Coracle {
     trace: Option<TraceParent>,
 }
 
-/// Settings of a client.
+/// Configures a [`Coracle`] client. Create it with [`Coracle::builder`].
 #[derive(Debug, Clone)]
 pub struct Builder {
     endpoints: Vec<String>,
@@ -49,11 +50,10 @@ pub struct Builder {
 }
 
 impl Coracle {
-    /// A client of the cluster that these base URLs (`http://host:port`) belong to, once one of them has
-    /// answered.
+    /// Creates a client for the cluster at these base URLs (`http://host:port`), and waits until a node responds.
     ///
     /// # Errors
-    /// A URL is malformed, or no node answers within 30 s. [`Builder::fail_fast`] does not wait for one to start.
+    /// Fails if a URL is malformed or no node responds within 30 s. Use [`Builder::fail_fast`] to fail sooner.
     pub async fn connect<I>(endpoints: I) -> Result<Self, Error>
     where
         I: IntoIterator,
@@ -64,7 +64,7 @@ impl Coracle {
         Ok(client)
     }
 
-    /// A client with other settings than the defaults; it does not connect before it is used.
+    /// Returns a builder for a client with custom settings. That client connects on first use.
     #[must_use]
     pub fn builder() -> Builder {
         Builder {
@@ -82,22 +82,22 @@ impl Coracle {
         }
     }
 
-    /// The same client with another deadline for each call, retries included. Waits come on top.
+    /// Returns a clone with a different deadline per call. The deadline includes retries, but not a requested `wait`.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { deadline: deadline.min(ENDLESS), ..self.clone() }
     }
 
-    /// The same client, whose calls and streams belong to this trace. Renewals in the background do not.
+    /// Returns a clone whose calls and streams are part of this trace. Background renewals are not traced.
     #[must_use]
     pub fn with_traceparent(&self, trace: TraceParent) -> Self {
         Self { trace: Some(trace), ..self.clone() }
     }
 
-    /// A client of the same cluster, with the same settings, that shows this token.
+    /// Returns a client with the same endpoints and settings that authenticates with `token`.
     ///
     /// # Errors
-    /// No header can carry it.
+    /// Fails if the token is not a valid HTTP header value.
     pub fn with_token(&self, token: &Secret) -> Result<Self, Error> {
         let credentials = Some(Arc::new(Credentials::new(Source::Token(token.clone()))?));
         let transport =
@@ -110,7 +110,7 @@ impl Coracle {
         })
     }
 
-    /// Base URL of the endpoint in use.
+    /// Returns the base URL of the current endpoint.
     #[must_use]
     pub fn endpoint(&self) -> &str {
         self.transport.routes.endpoint(self.transport.routes.in_use())
@@ -122,174 +122,174 @@ impl Coracle {
         self.transport.affinity.chosen()
     }
 
-    /// Keys and values.
+    /// Returns the key-value API.
     #[must_use]
     pub fn kv(&self) -> Kv {
         Kv::new(self.clone())
     }
 
-    /// A transaction, to be filled and sent.
+    /// Starts building a transaction.
     pub fn txn(&self) -> TxnBuilder {
         TxnBuilder::new(self.clone())
     }
 
-    /// A session to be opened; it is renewed in the background.
+    /// Starts building a session, which is renewed in the background once it is open.
     pub fn session(&self) -> OpenSession {
         OpenSession::new(self.clone())
     }
 
-    /// Sessions of everybody: list, show, close.
+    /// Returns the API to list, inspect and close any client's sessions.
     #[must_use]
     pub fn sessions(&self) -> Sessions {
         Sessions::new(self.clone())
     }
 
-    /// A lock to be acquired.
+    /// Starts building a request to acquire a lock.
     pub fn lock(&self, name: impl Into<String>) -> Acquire {
         Acquire::new(self.clone(), Claim::on(&LOCKS, name))
     }
 
-    /// Permits of a semaphore to be acquired.
+    /// Starts building a request to acquire permits of a semaphore.
     pub fn semaphore(&self, name: impl Into<String>) -> Acquire {
         Acquire::new(self.clone(), Claim::on(&SEMAPHORES, name))
     }
 
-    /// Semaphores of everybody.
+    /// Returns the API to inspect and manage semaphores.
     #[must_use]
     pub fn semaphores(&self) -> Semaphores {
         Semaphores::new(self.clone())
     }
 
-    /// An election: campaign, observe.
+    /// Returns a handle to campaign in or observe an election.
     pub fn election(&self, name: impl Into<String>) -> Campaign {
         Campaign::new(self.clone(), name.into())
     }
 
-    /// Elections of everybody.
+    /// Returns the API to list elections.
     #[must_use]
     pub fn elections(&self) -> Elections {
         Elections::new(self.clone())
     }
 
-    /// Locks of everybody: list, show, break, transfer.
+    /// Returns the API to list, inspect, break and transfer locks.
     #[must_use]
     pub fn locks(&self) -> Locks {
         Locks::new(self.clone())
     }
 
-    /// A barrier.
+    /// Returns a handle to a barrier.
     #[must_use]
     pub fn barrier(&self, name: impl Into<String>) -> Barrier {
         Barrier::new(self.clone(), name.into())
     }
 
-    /// Barriers of everybody.
+    /// Returns the API to list, watch and delete barriers.
     #[must_use]
     pub fn barriers(&self) -> All<api::Barrier> {
         All::new(self.clone(), "/v1/barriers")
     }
 
-    /// A latch.
+    /// Returns a handle to a latch.
     #[must_use]
     pub fn latch(&self, name: impl Into<String>) -> Latch {
         Latch::new(self.clone(), name.into())
     }
 
-    /// Latches of everybody.
+    /// Returns the API to list, watch and delete latches.
     #[must_use]
     pub fn latches(&self) -> All<api::Latch> {
         All::new(self.clone(), "/v1/latches")
     }
 
-    /// A counter.
+    /// Returns a handle to a counter.
     #[must_use]
     pub fn counter(&self, name: &str) -> Counter {
         Counter::new(self.clone(), name)
     }
 
-    /// Counters of everybody.
+    /// Returns the API to list, watch and delete counters.
     #[must_use]
     pub fn counters(&self) -> All<api::Counter> {
         All::new(self.clone(), "/v1/counters")
     }
 
-    /// A group.
+    /// Returns a handle to a group.
     #[must_use]
     pub fn group(&self, name: &str) -> Group {
         Group::new(self.clone(), name)
     }
 
-    /// Groups of everybody; members only by [`Coracle::group`].
+    /// Returns the API to list and watch groups. Use [`Coracle::group`] to see a group's members.
     #[must_use]
     pub fn groups(&self) -> All<api::Group> {
         All::new(self.clone(), "/v1/groups")
     }
 
-    /// A resource of yours that has its tokens checked here.
+    /// Returns a handle that checks fencing tokens for an external resource.
     #[must_use]
     pub fn fence(&self, resource: &str) -> FencedResource {
         FencedResource::new(self.clone(), resource)
     }
 
-    /// Resources of everybody.
+    /// Returns the API to list, watch and delete fences.
     #[must_use]
     pub fn fences(&self) -> All<api::Fence> {
         All::new(self.clone(), "/v1/fences")
     }
 
-    /// A queue.
+    /// Returns a handle to a queue.
     pub fn queue(&self, name: impl Into<String>) -> Queue {
         Queue::new(self.clone(), name.into())
     }
 
-    /// Queues of everybody.
+    /// Returns the API to list and watch queues.
     #[must_use]
     pub fn queues(&self) -> All<api::queue::Queue> {
         All::new(self.clone(), "/v1/queues")
     }
 
-    /// A service: register an instance, pick one, follow them.
+    /// Returns a handle to register, pick and watch the instances of a service.
     #[must_use]
     pub fn service(&self, name: impl Into<String>) -> Service {
         Service::new(self.clone(), name.into())
     }
 
-    /// Services of everybody.
+    /// Returns the API to list services.
     #[must_use]
     pub fn services(&self) -> Services {
         Services::new(self.clone())
     }
 
-    /// A topic, or a pattern over topics.
+    /// Returns a handle to a topic or a topic pattern.
     pub fn topic(&self, name: impl Into<String>) -> Topic {
         Topic::new(self.clone(), name.into())
     }
 
-    /// Topics of everybody, and patterns that have subscriptions.
+    /// Returns the API to list and watch topics, and patterns that have subscriptions.
     #[must_use]
     pub fn topics(&self) -> All<api::Topic> {
         All::new(self.clone(), "/v1/topics")
     }
 
-    /// Changes of all families on one stream. Without a family: of all.
+    /// Watches all changes to one resource type, such as `locks`, or with `None` to all types.
     pub fn events(&self, family: Option<&str>) -> WatchBuilder<serde_json::Value> {
         let call = Call::get("/v1/events").query_some("family", family);
         WatchBuilder::new(self.clone(), call)
     }
 
-    /// The cluster and its members.
+    /// Returns the API for cluster status, membership and maintenance.
     #[must_use]
     pub fn cluster(&self) -> ClusterApi {
         ClusterApi::new(self.clone())
     }
 
-    /// Roles, users and tokens.
+    /// Returns the API for roles, users and access tokens.
     #[must_use]
     pub fn auth(&self) -> Auth {
         Auth::new(self.clone())
     }
 
-    /// What the server allows. [`Self::limits_v2`] also returns the limits that were added after version 0.1.1.
+    /// Returns the server's limits. [`Self::limits_v2`] also returns those added after version 0.1.1.
     ///
     /// # Errors
     /// See [`Error`].
@@ -297,7 +297,7 @@ impl Coracle {
         self.ask(Call::get("/v1/limits")).await
     }
 
-    /// Version of the answering node.
+    /// Returns the version of the responding node.
     ///
     /// # Errors
     /// See [`Error`].
@@ -305,19 +305,19 @@ impl Coracle {
         self.ask(Call::get("/version")).await
     }
 
-    /// Whether a node is ready to serve: the lines of its checks.
+    /// Checks that a node is ready to serve, and returns its readiness checks, one per line.
     ///
     /// # Errors
-    /// `not_ready` and the like; see [`Error`].
+    /// `not_ready` if a check fails. See [`Error`] for other failures.
     pub async fn ready(&self) -> Result<String, Error> {
         let answer = self.send(Call::get("/readyz").query("verbose", "true")).await?;
         Ok(String::from_utf8_lossy(&answer.body).into_owned())
     }
 
-    /// A call of etcd's JSON API that bears being repeated, for `coracle import-etcd`.
+    /// Sends a request that is safe to retry to etcd's JSON API. Used by `coracle import-etcd`.
     ///
     /// # Errors
-    /// What etcd has to say is the `message` among the further members of a problem.
+    /// For an error from etcd, its text is the problem's extra field `message`.
     #[doc(hidden)]
     pub async fn ask_as_of_etcd(&self, path: &str, json: Bytes, token: Option<&str>) -> Result<Bytes, Error> {
         let call = Call::change(reqwest::Method::POST, path).body(json, "application/json");
@@ -345,10 +345,10 @@ impl Coracle {
     }
 }
 
-/// Metadata as the API takes it.
+/// Application-defined metadata.
 pub(crate) type Meta = BTreeMap<String, String>;
 
-/// Changes as streams tell them.
+/// The events of one revision in a watch.
 pub(crate) type Events = Vec<Event>;
 
 #[cfg(test)]

@@ -1,15 +1,15 @@
-//! The clock by which validity is counted: it runs on while the machine sleeps, as the cluster's does.
+//! A monotonic clock that keeps running while the machine is suspended, as the cluster's time does.
 //!
-//! `std::time::Instant` and the timers of tokio stand still during a suspend on Linux and macOS. They will do for
-//! patience, but not for how long something is ours.
+//! `std::time::Instant` and tokio's timers stop during a suspend on Linux and macOS. They are good enough for timeouts,
+//! but not for deciding how long a session or claim is still valid.
 
 use std::ops::Add;
 use std::time::Duration;
 
-/// Longest time between two looks at the clock, and so between a wake-up and what is overdue by then.
+/// The longest interval between two clock reads, which bounds how late a deadline is noticed after a resume.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
 
-/// A reading of the clock.
+/// A point in time on the suspend-aware clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(Duration);
 
@@ -21,7 +21,7 @@ impl Moment {
         now
     }
 
-    /// Time until then; zero once it has come.
+    /// Returns the time remaining until this instant, or zero if it has passed.
     pub fn left(self) -> Duration {
         self.0.saturating_sub(Self::now().0)
     }
@@ -45,7 +45,7 @@ pub(crate) async fn sleep_until(end: Moment) {
     }
 }
 
-/// The result of `work`, if it is there before `end`.
+/// Returns the result of `work`, or `None` if it does not complete before `end`.
 pub(crate) async fn before<T>(end: Moment, work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
@@ -59,7 +59,7 @@ fn read() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
     #[cfg(any(target_os = "linux", target_os = "android", target_os = "openbsd"))]
     const CLOCK: ClockId = ClockId::Boottime;
-    // On macOS this one counts sleep; `Instant` reads CLOCK_UPTIME_RAW there, which does not.
+    // On macOS this clock includes suspended time. `Instant` reads CLOCK_UPTIME_RAW there, which does not.
     #[cfg(not(any(target_os = "linux", target_os = "android", target_os = "openbsd")))]
     const CLOCK: ClockId = ClockId::Monotonic;
     Duration::try_from(clock_gettime(CLOCK)).expect("the time since boot is not negative")
@@ -74,7 +74,7 @@ fn read() -> Duration {
 
 #[cfg(test)]
 thread_local! {
-    /// A suspend, for the test on this thread: this clock is so far ahead of the timers.
+    /// Simulates a suspend for the test on this thread: how far this clock is ahead of the timers.
     static SLEPT: std::cell::Cell<Duration> = const { std::cell::Cell::new(Duration::ZERO) };
 }
 
@@ -87,7 +87,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_hours(1);
 
-    /// What is waited for while the machine sleeps until it has slept so long.
+    /// Awaits `future` while simulating a suspend that brings the total suspended time to `slept`.
     async fn across_sleep<T>(slept: Duration, waited_for: impl Future<Output = T>) -> T {
         let sleep = async {
             tokio::task::yield_now().await;
@@ -95,14 +95,14 @@ mod tests {
         };
         tokio::select! {
             biased;
-            () = tokio::time::sleep(Duration::from_secs(30)) => panic!("it waits for the timers"),
+            () = tokio::time::sleep(Duration::from_secs(30)) => panic!("the suspend was not noticed"),
             (done, ()) = futures::future::join(waited_for, sleep) => done,
         }
     }
 
     #[tokio::test]
     async fn sleep_counts_against_a_session() {
-        // Such a client sends nothing, so each renewal fails.
+        // A `show_only` client sends nothing, so every renewal fails.
         let client = Coracle::builder().endpoints(["127.0.0.1:1"]).show_only(true).build().unwrap();
         let session = Session::keep(client, "7587d8aa00000001".parse().unwrap(), HOUR, HOUR, Moment::now());
         let mut states = Box::pin(session.states().skip(1));

@@ -1,4 +1,4 @@
-//! The cluster and its members.
+//! Cluster administration: status, membership, settings, backups and compaction.
 
 use coracle_api::{
     Cluster, ClusterSettings, HistoryCompacted, Member, MemberAdd, MemberAdded, Page, SettingsChange,
@@ -10,19 +10,19 @@ use crate::call::Call;
 use crate::escape::escape;
 use crate::{Coracle, Error, Snapshot};
 
-/// Calls about the cluster. All of them: see [`Error`] for what can go wrong.
+/// The cluster administration API. All methods can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct ClusterApi {
     client: Coracle,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once, on the type")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl ClusterApi {
     pub(crate) fn new(client: Coracle) -> Self {
         Self { client }
     }
 
-    /// The cluster as the answering node sees it.
+    /// Returns the cluster's status as seen by the responding node.
     pub async fn status(&self) -> Result<Cluster, Error> {
         self.client.ask(Call::get("/v1/cluster")).await
     }
@@ -35,48 +35,49 @@ impl ClusterApi {
         self.client.ask(Call::get(member_path(id))).await
     }
 
-    /// Admit a node as a learner.
+    /// Adds a node as a learner.
     pub async fn add(&self, member: &MemberAdd) -> Result<MemberAdded, Error> {
         self.client.ask(Call::change(Method::POST, "/v1/members").json(member)?).await
     }
 
-    /// Remove a member; its id is never used again.
+    /// Removes a member. Its ID is never reused.
     pub async fn remove(&self, id: &str) -> Result<(), Error> {
         self.client.send(Call::change(Method::DELETE, member_path(id))).await.map(drop)
     }
 
-    /// Make a learner a voter.
+    /// Promotes a learner to voter.
     pub async fn promote(&self, id: &str) -> Result<(), Error> {
         self.client.send(Call::change(Method::POST, member_path(id) + "/promote")).await.map(drop)
     }
 
-    /// Make a voter the leader.
+    /// Transfers the Raft leadership to a voter.
     pub async fn transfer(&self, id: &str) -> Result<(), Error> {
         self.client.send(Call::change(Method::POST, member_path(id) + "/transfer")).await.map(drop)
     }
 
-    /// Change the settings that are named, and answer all that are in force then.
+    /// Updates the settings that are set in `change`, and returns all active settings.
     pub async fn configure(&self, change: &SettingsChange) -> Result<ClusterSettings, Error> {
         self.client.ask(Call::change(Method::POST, "/v1/settings").json(change)?).await
     }
 
-    /// A hash of the state of the answering node: equal on all nodes at equal revisions.
+    /// Returns the hash of the responding node's state. All nodes have the same hash at the same revision.
     pub async fn hash(&self) -> Result<StateHash, Error> {
         self.client.ask(Call::get("/v1/maintenance/hash")).await
     }
 
-    /// A backup: all there is, at one revision, with every write that was acknowledged before. Without a leader it takes
-    /// a [stale](crate::Builder::stale) client.
+    /// Downloads a backup of the whole state at one revision, including every write acknowledged before the call. If
+    /// the cluster has no leader, use a [stale](crate::Builder::stale) client.
+    #[doc(alias = "backup")]
     pub async fn snapshot(&self) -> Result<Snapshot, Error> {
         Snapshot::open(&self.client).await
     }
 
-    /// Forget the history up to this revision.
+    /// Discards the history up to `revision`.
     pub async fn compact(&self, revision: u64) -> Result<HistoryCompacted, Error> {
         self.forget("revision", revision).await
     }
 
-    /// Forget all history but the last so many revisions.
+    /// Discards all history except the last `keep` revisions.
     pub async fn compact_to(&self, keep: u64) -> Result<HistoryCompacted, Error> {
         self.forget("keep", keep).await
     }

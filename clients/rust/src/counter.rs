@@ -1,4 +1,4 @@
-//! Counters: add, reserve ids, set, read.
+//! Counters: atomic addition, ID allocation, reads and writes.
 
 use std::future::IntoFuture;
 use std::ops::RangeInclusive;
@@ -11,7 +11,7 @@ use crate::escape::escape;
 use crate::kv::Pending;
 use crate::{Coracle, Error, Fence, WatchBuilder};
 
-/// A counter; one that nobody wrote is 0.
+/// A handle to one counter. A counter that was never written has the value 0.
 #[derive(Debug, Clone)]
 pub struct Counter {
     client: Coracle,
@@ -24,19 +24,19 @@ impl Counter {
         Self { client, path: format!("/v1/counters/{}", escape(name.as_bytes())) }
     }
 
-    /// Add to it; below zero to subtract.
+    /// Adds `delta`, which may be negative.
     pub fn add(&self, delta: i64) -> AddToCounter {
         let call = Call::change(Method::POST, format!("{}/add", self.path)).query("delta", delta.to_string());
         AddToCounter { client: self.client.clone(), call, fences: Vec::new() }
     }
 
-    /// Take the next `count` numbers: nobody else gets them.
+    /// Reserves the next `count` numbers exclusively for the caller.
     pub async fn reserve(&self, count: u32) -> Result<RangeInclusive<i64>, Error> {
         let api::Counted { value, previous, .. } = self.add(count.into()).await?;
         Ok(previous + 1..=value)
     }
 
-    /// Set it.
+    /// Sets the value.
     pub fn set(&self, value: i64) -> SetCounter {
         let call = Call::change(Method::PUT, &self.path).body(value.to_string().into(), api::TEXT);
         SetCounter { client: self.client.clone(), call, fences: Vec::new() }
@@ -46,18 +46,18 @@ impl Counter {
         self.client.ask(Call::get(&self.path)).await
     }
 
-    /// Forget it: it is 0 again, and ids that it gave out may be given out again.
+    /// Deletes the counter. It restarts at 0, so IDs that were reserved earlier may be issued again.
     pub async fn delete(&self) -> Result<api::Counted, Error> {
         self.client.ask(Call::change(Method::DELETE, &self.path)).await
     }
 
-    /// Follow it.
+    /// Watches the counter.
     pub fn watch(&self) -> WatchBuilder<api::Counter> {
         WatchBuilder::new(self.client.clone(), Call::get(&self.path))
     }
 }
 
-/// An addition; await it.
+/// A request to add to a counter. It is sent when awaited.
 #[derive(Debug)]
 #[must_use = "an addition is sent when it is awaited"]
 pub struct AddToCounter {
@@ -67,26 +67,26 @@ pub struct AddToCounter {
 }
 
 impl AddToCounter {
-    /// Refused with `out_of_range` if the sum would be below this.
+    /// Fails the request with `out_of_range` if the result would be below `min`.
     pub fn min(mut self, min: i64) -> Self {
         self.call = self.call.query("min", min.to_string());
         self
     }
 
-    /// Refused with `out_of_range` if the sum would be above this.
+    /// Fails the request with `out_of_range` if the result would be above `max`.
     pub fn max(mut self, max: i64) -> Self {
         self.call = self.call.query("max", max.to_string());
         self
     }
 
-    /// Only while the claim is current.
+    /// Applies the write only if the claim is still held.
     pub fn fence(mut self, fence: Fence) -> Self {
         self.fences.push(fence);
         self
     }
 }
 
-/// A new value; await it.
+/// A request to set a counter. It is sent when awaited.
 #[derive(Debug)]
 #[must_use = "a value is set when it is awaited"]
 pub struct SetCounter {
@@ -96,19 +96,19 @@ pub struct SetCounter {
 }
 
 impl SetCounter {
-    /// Only if it was last changed by `revision`; 412 `revision_mismatch` otherwise.
+    /// Requires that the counter was last changed at `revision`. Otherwise the request fails with `revision_mismatch`.
     pub fn if_match(mut self, revision: u64) -> Self {
         self.call = self.call.header("if-match", format!("\"{revision}\""));
         self
     }
 
-    /// Only if it was never written; 412 `revision_mismatch` otherwise.
+    /// Requires that the counter was never written. Otherwise the request fails with `revision_mismatch`.
     pub fn if_absent(mut self) -> Self {
         self.call = self.call.header("if-none-match", "*");
         self
     }
 
-    /// Only while the claim is current.
+    /// Applies the write only if the claim is still held.
     pub fn fence(mut self, fence: Fence) -> Self {
         self.fences.push(fence);
         self

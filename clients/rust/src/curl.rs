@@ -1,8 +1,10 @@
-//! A request as one line for a POSIX shell. The line ends with curl's arguments, so more can be appended.
+//! Formats a request as a one-line curl command for a POSIX shell. The line ends with curl's arguments, so that more
+//! can be appended.
 
 use std::fmt::Write as _;
 
-/// Linux passes no argument above 128 KiB to a program. `printf` is part of the shell, and has no such limit.
+/// The largest body that is passed as an argument. Linux limits an argument to 128 KiB, but `printf` is a shell builtin
+/// and has no such limit.
 const ARGUMENT_BYTES: usize = 64 * 1024;
 
 #[must_use]
@@ -30,12 +32,13 @@ pub fn line(method: &str, url: &str, headers: &[(&str, &str)], body: Option<&[u8
     }
 }
 
-/// What stands in a JSON text for a variable of the shell. No name and no rule has a control character.
+/// Returns a placeholder for a shell variable in a JSON body. It is unambiguous because names and rules cannot contain
+/// control characters.
 pub(crate) fn variable(name: &str) -> String {
     format!("\u{1}{name}\u{1}")
 }
 
-/// The command that prints JSON with the values of its [variables](variable), if it has any.
+/// Returns a `printf` command that prints `json` with its [variables](variable) expanded, or `None` if it has none.
 pub(crate) fn with_variables(json: &[u8]) -> Option<String> {
     let parts: Vec<&str> = str::from_utf8(json).ok()?.split(r"\u0001").collect();
     let texts: Vec<_> = parts.iter().step_by(2).map(|text| format_of(text.as_bytes())).collect();
@@ -46,14 +49,14 @@ pub(crate) fn with_variables(json: &[u8]) -> Option<String> {
         .then(|| format!("printf '{}' {values}", texts.join("%s")))
 }
 
-/// A line that pipes its body in, with the file that holds the body in its place.
+/// Rewrites a command that pipes in its body so that it reads the body from `file` instead.
 #[must_use]
 pub fn from_file(line: &str, file: &str) -> Option<String> {
     let (_, curl) = line.strip_prefix("printf '")?.split_once("' | ")?;
     Some(format!("{}{}", curl.strip_suffix("@-")?, quote(&format!("@{file}"))))
 }
 
-/// The format for which `printf` writes these bytes: printable ASCII without `'`.
+/// Returns a `printf` format that prints these bytes. It consists of printable ASCII other than `'`.
 fn format_of(bytes: &[u8]) -> String {
     let mut format = String::with_capacity(bytes.len());
     for &byte in bytes {
@@ -67,7 +70,7 @@ fn format_of(bytes: &[u8]) -> String {
     format
 }
 
-/// One word for a POSIX shell.
+/// Quotes `word` as a single argument for a POSIX shell.
 #[must_use]
 pub fn quote(word: &str) -> String {
     if !word.is_empty() && word.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._/:%@=,+".contains(&b)) {
@@ -76,7 +79,7 @@ pub fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// A name as one segment of a path, or as the value of a parameter.
+/// Percent-encodes `name` as one path segment or query value.
 #[must_use]
 pub fn escape(name: &str) -> String {
     crate::escape::escape(name.as_bytes())

@@ -1,4 +1,4 @@
-//! Elections: campaign, say something as the leader, observe.
+//! Leader elections: campaigning, publishing a value as the leader, and observing.
 
 use coracle_api::{Election, Renewed, Resigned, SessionId, Value};
 use reqwest::Method;
@@ -10,25 +10,27 @@ use crate::{Acquire, ClaimGuard, Coracle, Error, WatchBuilder};
 
 pub(crate) static ELECTIONS: Family = Family { name: "elections", take: "campaign", give: "resign" };
 
-/// One election.
+/// A handle to one election. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
+#[doc(alias = "election")]
 pub struct Campaign {
     client: Coracle,
     name: String,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once: see Error")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Campaign {
     pub(crate) fn new(client: Coracle, name: String) -> Self {
         Self { client, name }
     }
 
-    /// Stand as a candidate who says `value` once it leads; wait for it with [`Acquire::wait`].
+    /// Starts building a campaign. `value` is published once the candidate is elected. Use [`Acquire::wait`] to wait
+    /// for that.
     pub fn campaign(&self, value: impl Into<Value>) -> Acquire {
         Acquire::new(self.client.clone(), Claim::on(&ELECTIONS, &*self.name)).saying(value.into())
     }
 
-    /// Say something else as the leader: only with the token of the term.
+    /// Publishes a new value as the leader. It succeeds only while `term` is the current term.
     pub async fn proclaim(&self, term: &ClaimGuard, value: impl Into<Value>) -> Result<Renewed, Error> {
         let value = value.into();
         let call = Call::change(Method::POST, self.path("proclaim"))
@@ -37,23 +39,24 @@ impl Campaign {
         self.client.ask(call.body(value.bytes, &value.content_type)).await
     }
 
-    /// Who leads, what it says, and who would follow. `leader` is `None` when nobody leads.
+    /// Returns the leader, its value and the waiting candidates. `leader` is `None` if there is no leader.
     pub async fn show(&self) -> Result<Election, Error> {
         self.client.ask(Call::get(self.path(""))).await
     }
 
-    /// Follow the election: leaders, vacancy, candidates.
+    /// Watches the election for changes of the leader and candidates.
     pub fn observe(&self) -> WatchBuilder<Election> {
         WatchBuilder::new(self.client.clone(), Call::get(self.path("")))
     }
 
-    /// Have a session stop leading, or leave the line; with `rejoin` it stands again, behind all others of its priority.
+    /// Makes a session step down or leave the wait queue. With `rejoin`, it becomes a candidate again, behind all
+    /// others of the same priority.
     pub async fn resign(&self, session: SessionId, rejoin: bool) -> Result<Resigned, Error> {
         let call = Claim::on(&ELECTIONS, &*self.name).release(session).flag("rejoin", rejoin);
         self.client.ask(call).await
     }
 
-    /// Make another session the leader.
+    /// Transfers the leadership to another session.
     pub async fn transfer(&self, from: SessionId, to: SessionId) -> Result<Renewed, Error> {
         let call = Call::change(Method::POST, self.path("transfer"));
         self.client.ask(call.query("session", from.to_string()).query("to", to.to_string())).await
@@ -64,7 +67,7 @@ impl Campaign {
     }
 }
 
-/// Elections of everybody.
+/// The API to list elections.
 #[derive(Debug, Clone)]
 pub struct Elections {
     client: Coracle,
@@ -75,7 +78,7 @@ impl Elections {
         Self { client }
     }
 
-    /// Elections in which somebody leads.
+    /// Lists the elections that have a leader.
     ///
     /// # Errors
     /// See [`Error`].
@@ -83,7 +86,7 @@ impl Elections {
         self.list_prefix("").await
     }
 
-    /// Those whose names begin so, for which a rule on these names is enough.
+    /// Like [`Self::list`], for names that start with `prefix`. It requires permission only on those names.
     ///
     /// # Errors
     /// See [`Error`].

@@ -1,48 +1,49 @@
-//! The base URL of a node. What a URL parser would quietly take for another place is refused.
+//! Validates and normalizes a node's base URL. Input that a URL parser would silently interpret as a different address
+//! is rejected.
 
 use url::{Host, Url};
 
 use crate::Error;
 
-/// What follows `/v1/` at a node. Any other path may be the prefix of a proxy.
+/// The path segments that can follow `/v1/` on a node. Any other path may be a proxy's prefix.
 const FAMILIES: &str = "kv txn sessions locks semaphores elections queues topics services barriers latches counters groups fences events cluster members limits auth";
 const PAGES: &str = "v1 docs livez readyz metrics version openapi.json";
 
-/// `http://host:port` without a slash at the end; `host:port` alone means http.
+/// Normalizes `text` to a base URL such as `http://host:port`, without a trailing slash. The default scheme is `http`.
 pub(crate) fn base_url(text: &str) -> Result<String, Error> {
     let authority = text.split_once("://").map_or(text, |(_, rest)| rest).split('/').next();
     if authority.is_some_and(|it| it.contains('@')) {
-        // It is not quoted.
+        // Do not quote the URL, because it may contain a password.
         return Err(Error::Invalid(
-            "a URL has no user and no password: they are --user (`password` in Rust)".to_owned(),
+            "the URL must not contain a user or password; use --user (`password` in Rust)".to_owned(),
         ));
     }
     let invalid = |reason: &str| Error::Invalid(format!("{reason} url={text:?}"));
     let malformed = |reason: &str| {
-        invalid(&format!("{reason}: a URL is like http://127.0.0.1:7070, and commas separate several"))
+        invalid(&format!("{reason}: expected comma-separated URLs such as http://127.0.0.1:7070"))
     };
     let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
     if let Ok(port) = rest.trim_matches([':', '/']).parse::<u16>()
         && !rest.starts_with("::")
     {
-        return Err(invalid(&format!("a port alone is no URL: write {scheme}://127.0.0.1:{port}")));
+        return Err(invalid(&format!("the URL has a port but no host: use {scheme}://127.0.0.1:{port}")));
     }
     let url = Url::parse(&format!("{scheme}://{rest}")).map_err(|error| malformed(&error.to_string()))?;
     if !matches!(url.scheme(), "http" | "https") {
-        return Err(malformed("neither http nor https"));
+        return Err(malformed("the scheme is not http or https"));
     }
     if url.query().is_some() || url.fragment().is_some() {
-        return Err(invalid("only scheme, host, port and path are allowed"));
+        return Err(invalid("the URL must not have a query or fragment"));
     }
     let is_meant = match url.host() {
-        // `10.0.1` would be 10.0.0.1, and `010.0.0.1` 8.0.0.1.
+        // The parser would read `10.0.1` as 10.0.0.1, and `010.0.0.1` as 8.0.0.1.
         Some(Host::Ipv4(ip)) => ip.is_loopback() || ip.is_unspecified() || rest.contains(&ip.to_string()),
         Some(Host::Domain("http" | "https")) => url.port().is_some(),
         Some(Host::Domain(name)) => !name.contains([';', '"', '\'', '$', '{', '=', '*']),
         host => host.is_some(),
     };
     if !is_meant || rest.starts_with('/') || rest.contains("://") {
-        return Err(malformed("not one host"));
+        return Err(malformed("invalid host"));
     }
     let path: Vec<&str> = url.path().split('/').filter(|segment| !segment.is_empty()).collect();
     let is_among = |words: &str, word: &str| words.split(' ').any(|one| one == word);
@@ -54,7 +55,7 @@ pub(crate) fn base_url(text: &str) -> Result<String, Error> {
     if let Some(call) = call {
         let base = format!("{}/{}", url.origin().ascii_serialization(), path[..call].join("/"));
         return Err(invalid(&format!(
-            "the URL of a node ends before /{}: write {}",
+            "a node's base URL must end before /{}: use {}",
             path[call],
             base.trim_end_matches('/')
         )));
@@ -108,7 +109,7 @@ mod tests {
             ("https://h/sub/v1/kv", "https://h/sub"),
         ] {
             let said = base_url(bad).unwrap_err().to_string();
-            assert!(said.contains(&format!("write {right} ")), "{said}");
+            assert!(said.contains(&format!("use {right} ")), "{said}");
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Errands: calls that give something back, and are made even if nobody waits for them.
+//! Cleanup tasks: calls that release something in the cluster, and are made even if the caller has gone.
 //!
-//! Whoever may leave something behind in the cluster owns an [`Errand`] from before the first request. Dropping it, on
-//! any thread, makes the call. So no `Drop` and no cancelled future has to find a runtime or to retry by itself.
+//! Code that may leave state in the cluster owns a [`CleanupTask`] from before its first request. Dropping the task, on
+//! any thread, sends the call. Other `Drop` implementations and cancelled futures therefore never need to find a
+//! runtime or retry.
 
 mod last;
 mod unanswered;
@@ -21,21 +22,21 @@ pub(crate) use last::LastCalls;
 pub(crate) use unanswered::{LINGER, send_or_undo};
 pub(crate) use under_way::{UnderWay, wait_for_earlier};
 
-/// One round of attempts in the background, whatever deadline the caller had.
+/// The deadline of one round of background attempts, regardless of the caller's deadline.
 const ROUND: Duration = Duration::from_secs(30);
 
-/// How long it is tried where nobody here knows how long the thing would last by itself.
+/// How long a cleanup is retried if the client does not know when the object would expire on its own.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(10);
 
-/// A call that is made in the background when this is dropped, unless it was made or cancelled before.
+/// A call that is sent in the background on drop, unless it was already run or cancelled.
 #[derive(Debug)]
 pub(crate) struct Errand(Option<Box<Order>>);
 
-/// How long an errand is tried while no node answers.
+/// How long a cleanup task is retried while no node responds.
 #[derive(Debug, Clone)]
 pub(crate) enum Tried {
     For(Duration),
-    /// As long as this session lives.
+    /// For as long as this session is alive.
     During(Life),
 }
 
@@ -50,14 +51,14 @@ struct Order {
 impl Errand {
     pub fn new(client: &Coracle, call: Call, tried: Tried) -> Self {
         let runtime = match &tried {
-            // Whatever keeps the session alive also gives back what it holds.
+            // Run the cleanup on the runtime that renews the session.
             Tried::During(life) => Some(life.runtime.clone()),
             Tried::For(_) => Handle::try_current().ok(),
         };
         Self(Some(Box::new(Order { client: client.clone(), call, tried, runtime })))
     }
 
-    /// Have it made by this runtime.
+    /// Runs the task on `runtime`.
     pub fn on(mut self, runtime: &Handle) -> Self {
         if let Some(order) = &mut self.0 {
             order.runtime = Some(runtime.clone());
@@ -65,7 +66,7 @@ impl Errand {
         self
     }
 
-    /// Change the call, because more is known by now.
+    /// Modifies the call, for example once a token or generation is known.
     pub fn amend(&mut self, change: impl FnOnce(Call) -> Call) {
         if let Some(mut order) = self.0.take() {
             order.call = change(order.call);
@@ -73,12 +74,13 @@ impl Errand {
         }
     }
 
-    /// There is nothing to give back.
+    /// Discards the task without sending the call.
     pub fn cancel(mut self) {
         self.0 = None;
     }
 
-    /// Make the call now. If no node decides it in time, or the future is dropped, it goes on in the background.
+    /// Sends the call now. If no node gives a definite result in time, or the future is dropped, it continues in the
+    /// background.
     pub async fn run(self) -> Result<(), Error> {
         let Some(order) = &self.0 else { return Ok(()) };
         let result = order.client.send(order.call.clone()).await.map(drop);
@@ -103,7 +105,7 @@ impl Drop for Errand {
     }
 }
 
-/// An errand in the background. It is dropped before it is done only if its runtime ends, or if it has none.
+/// A cleanup task running in the background. It is dropped unfinished only if its runtime shuts down or it has none.
 struct Running {
     order: Box<Order>,
     is_done: bool,

@@ -1,4 +1,4 @@
-//! Everything that can go wrong for a caller.
+//! The errors that the client returns.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use coracle_api::{Code, Effect, Problem, Retry};
 /// Why a claim or session was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LossReason {
-    /// The server says the session has expired or does not exist.
+    /// The server reported that the session has expired or does not exist.
     Expired,
-    /// No renewal got through in time: by our own clock the session may have expired.
+    /// No renewal succeeded in time, so by the local clock the session may have expired.
     OutOfTime,
-    /// The session was closed here.
+    /// The session was closed by this client.
     Closed,
-    /// The claim was taken away while the session lives: broken or transferred.
+    /// The claim was broken or transferred while the session was alive.
     Revoked,
-    /// A renewal was refused with 401: the token, password or certificate is no longer accepted.
+    /// A renewal was rejected with 401: the token, password or certificate is no longer accepted.
     Unauthenticated,
-    /// A renewal was refused with 403: no role allows it any more.
+    /// A renewal was rejected with 403: the caller's roles no longer allow it.
     Forbidden,
 }
 
@@ -25,7 +25,7 @@ impl std::fmt::Display for LossReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             LossReason::Expired => "the session expired",
-            LossReason::OutOfTime => "no renewal got through in time",
+            LossReason::OutOfTime => "no renewal succeeded in time",
             LossReason::Closed => "the session was closed",
             LossReason::Revoked => "it was broken or transferred",
             LossReason::Unauthenticated => "the token or password is no longer accepted",
@@ -34,44 +34,46 @@ impl std::fmt::Display for LossReason {
     }
 }
 
-/// A failed call.
+/// The error of a failed call.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The server refused or failed, and says why.
+    /// The server returned an error response.
     #[error("{0}")]
     Problem(Box<Problem>),
-    /// No node gave an answer before the deadline.
-    #[error("no node answered in time: {detail}")]
+    /// No node responded before the deadline.
+    #[error("no node responded in time: {detail}")]
     Unreachable {
-        /// The last failure.
+        /// A description of the last failure.
         detail: String,
-        /// Unknown if at least one attempt may have reached a node.
+        /// [`Effect::Unknown`] if at least one attempt may have reached a node.
         effect: Effect,
     },
-    /// The answer is not what the API promises.
-    #[error("unexpected answer: {0}")]
+    /// The response does not conform to the API.
+    #[error("unexpected response: {0}")]
     Protocol(String),
-    /// The call makes no sense; nothing was sent.
+    /// The call or the client's configuration is invalid. The request had no effect.
     #[error("invalid call: {0}")]
     Invalid(String),
-    /// Certificates or keys cannot be used.
+    /// A certificate or private key cannot be used, or was rejected.
     #[error("tls: {0}")]
     Tls(String),
+    /// The session ended while the call depended on it.
     #[error("session lost: {0}")]
     SessionLost(LossReason),
+    /// The claim is no longer held.
     #[error("claim lost: {reason} name={name:?}")]
     ClaimLost { name: String, reason: LossReason },
-    /// The wait ran out before it was granted.
+    /// The wait timed out before the claim was granted.
     #[error("not granted in time: position={position} name={name:?}")]
     NotAcquired { name: String, position: u64 },
-    /// The client is set to show calls instead of making them: the equivalent curl command.
+    /// The equivalent curl command, returned instead of sending the call. See [`crate::Builder::show_only`].
     #[error("{0}")]
     Shown(String),
 }
 
 impl Error {
-    /// The problem, if the server sent one.
+    /// Returns the server's error response, if there was one.
     #[must_use]
     pub fn problem(&self) -> Option<&Problem> {
         match self {
@@ -80,25 +82,25 @@ impl Error {
         }
     }
 
-    /// The problem's code, if the server sent one.
+    /// Returns the server's error code, if there was an error response.
     #[must_use]
     pub fn code(&self) -> Option<Code> {
         self.problem().map(|problem| problem.code)
     }
 
-    /// How long to wait before the next call, if this one was beyond a limit (429).
+    /// Returns how long to wait before retrying, if the call exceeded a limit (HTTP 429).
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         let told = self.problem().filter(|problem| problem.status == 429)?.extra.get("retry_after");
         Some(Duration::from_secs(told.and_then(serde_json::Value::as_u64).unwrap_or(1)))
     }
 
-    /// A pause before the next call that is as long as the cluster has asked for, at least.
+    /// Returns the delay before a retry: the server's `Retry-After` or `at_least`, whichever is longer.
     pub(crate) fn pause(&self, at_least: Duration) -> Duration {
         self.retry_after().unwrap_or_default().max(at_least)
     }
 
-    /// Why what this call was to keep alive will end, if it was rejected with 401 or 403.
+    /// Maps a 401 or 403 response to the reason for which the renewed object will be lost.
     pub(crate) fn refusal(&self) -> Option<LossReason> {
         match self.code()? {
             Code::Unauthenticated => Some(LossReason::Unauthenticated),
@@ -107,13 +109,13 @@ impl Error {
         }
     }
 
-    /// Whether the delivery of a receipt is over: by itself, or by a restore of the cluster.
+    /// Returns whether a receipt is invalid because its delivery has ended or the cluster was restored.
     pub(crate) fn is_stale_receipt(&self) -> bool {
         matches!(self.code(), Some(Code::ReceiptStale | Code::EpochChanged))
     }
 
-    /// Whether the same call may succeed later, made by the caller again. (Within its deadline a call was
-    /// retried already.)
+    /// Returns whether the same call may succeed if the caller repeats it later. The client has already retried it
+    /// until its deadline where that was possible.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
@@ -128,7 +130,7 @@ impl Error {
         }
     }
 
-    /// Whether the time ran out before any node said yes or no.
+    /// Returns whether the call ended without a definite result from any node.
     pub(crate) fn is_undecided(&self) -> bool {
         match self {
             Error::Problem(problem) => matches!(problem.retry, Retry::SameRequest | Retry::OtherNode),
@@ -136,7 +138,7 @@ impl Error {
         }
     }
 
-    /// Whether the call may have had an effect.
+    /// Returns whether the call may have been applied.
     #[must_use]
     pub fn effect(&self) -> Effect {
         match self {

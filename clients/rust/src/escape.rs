@@ -1,17 +1,19 @@
-//! Bytes in URLs and headers.
+//! Percent-encodes arbitrary bytes for URLs and headers.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-/// Everything but the unreserved characters of RFC 3986.
+/// All bytes except the unreserved characters of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Any bytes as one path segment or one query value. `/` becomes `%2F`.
+/// Encodes `bytes` as one path segment or query value. `/` becomes `%2F`.
 pub(crate) fn escape(bytes: &[u8]) -> String {
     percent_encode(bytes, RESERVED).to_string()
 }
 
-/// The path of a key, with its slashes as they are: some proxies refuse `%2F`. `None` if a path cannot carry it: `.` and
-/// `..` are taken for steps, escaped or not, and proxies drop empty segments. Those go through `?key=`.
+/// Returns the URL path of a key. Slashes stay unescaped, because some proxies reject `%2F`.
+///
+/// Returns `None` if the key must be sent as `?key=` instead: `.` and `..` segments are resolved even when escaped, and
+/// proxies drop empty segments.
 pub(crate) fn key_path(key: &[u8]) -> Option<String> {
     let mut path = String::from("/v1/kv");
     let folder = key.strip_suffix(b"/");

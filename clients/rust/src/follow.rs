@@ -1,4 +1,4 @@
-//! A stream of lines that survives cuts: it is opened again where it ended, on whatever node answers.
+//! Reads an NDJSON stream, and resumes it from its last position on any node when the connection fails.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -13,38 +13,38 @@ use crate::call::{Call, LONGEST_WAIT};
 use crate::transport::{Failure, Misses, POLL, Route};
 use crate::{Coracle, Error};
 
-/// What the frames of a stream mean, and where it goes on.
+/// Interprets the frames of one kind of stream and tracks the position to resume from.
 pub(crate) trait Frames: Send + 'static {
     type Frame: DeserializeOwned;
     type Update: Send + 'static;
 
-    /// The call that opens the stream where the last one ended.
+    /// Adds the resume position to the call that opens the stream.
     fn resume(&self, call: Call) -> Call;
 
-    /// A new connection stands.
+    /// Called when a new connection has been established.
     fn opened(&mut self) {}
 
-    /// Where the stream would go on is of before a restore. True: [`Self::resume`] knows a way now.
+    /// Called when the resume position predates a cluster restore. Returns true if [`Self::resume`] can now recover.
     fn crosses_epoch(&mut self) -> bool {
         false
     }
 
-    /// Turn a frame into an update, if it is one.
+    /// Converts a frame into an update, if it yields one.
     ///
     /// # Errors
-    /// What ends the stream for good.
+    /// An error ends the stream permanently.
     fn take(&mut self, frame: Self::Frame) -> Result<Taken<Self::Update>, Error>;
 
-    /// The connection failed, and the stream goes on by itself.
+    /// Returns the update that reports a failed connection. The stream reconnects automatically.
     fn reconnecting(detail: String) -> Self::Update;
 }
 
-/// What became of a frame.
+/// The result of handling one frame.
 pub(crate) enum Taken<U> {
-    /// Nothing to tell.
+    /// There is nothing to report.
     Nothing,
     Update(U),
-    /// This was the last frame of the connection; `leave`: go on with another node.
+    /// This was the connection's last frame. If `leave` is set, the stream resumes on another node.
     Last {
         update: U,
         leave: bool,
@@ -52,7 +52,7 @@ pub(crate) enum Taken<U> {
 }
 
 impl<U> Taken<U> {
-    /// A problem that may pass is an update, and the stream goes on elsewhere.
+    /// Converts a transient error into an update and a failover. Any other error ends the stream.
     pub(crate) fn problem(problem: Problem, update: impl FnOnce(String) -> U) -> Result<Self, Error> {
         if matches!(problem.retry, Retry::SameRequest | Retry::OtherNode) {
             return Ok(Self::Last { update: update(problem.to_string()), leave: true });
@@ -61,7 +61,7 @@ impl<U> Taken<U> {
     }
 }
 
-/// The updates of a call that is followed. They end only with an error, or never.
+/// Opens `call` as a stream of updates that reconnects automatically. It ends only after yielding an error.
 pub(crate) fn follow<F: Frames>(
     client: Coracle,
     call: Call,
@@ -97,19 +97,19 @@ type Chunks = BoxStream<'static, reqwest::Result<bytes::Bytes>>;
 struct Reader<F: Frames> {
     client: Coracle,
     call: Call,
-    /// Silence after which the connection counts as dead.
+    /// The connection is considered dead after this long without data.
     silence: Duration,
     frames: F,
     backoff: Backoff,
-    /// Until the first connection stands: when to stop trying.
+    /// The deadline for the first connection. `None` once one has been established.
     give_up: Option<Instant>,
     misses: Misses,
     open: Option<Chunks>,
-    /// By which it was opened. Other calls may have left it since.
+    /// The route on which the stream was opened. Other calls may have failed over since.
     route: Route,
-    /// Of the credentials that it was opened with.
+    /// The generation of the credentials with which the stream was opened.
     generation: u64,
-    /// Bytes of a line not yet complete; `scanned` of them are known to hold no line end.
+    /// The bytes of an incomplete line. The first `scanned` of them contain no newline.
     buffer: BytesMut,
     scanned: usize,
     ready: VecDeque<F::Update>,
@@ -140,7 +140,7 @@ impl<F: Frames> Reader<F> {
         }
     }
 
-    /// Open the stream where the last one ended. A failure that may pass is an update, then another attempt.
+    /// Opens the stream at the resume position. A transient failure is reported as an update and then retried.
     async fn reconnect(&mut self) -> Result<Option<F::Update>, Error> {
         let call = self.client.traced(self.frames.resume(self.call.clone()));
         let transport = &self.client.transport;
@@ -168,7 +168,7 @@ impl<F: Frames> Reader<F> {
                 let effect = coracle_api::Effect::None;
                 let (passing, pause) = match &failure {
                     Failure::Problem { problem, retry_after } => (
-                        // The node may still count the connection that was cut.
+                        // The node may still count the broken connection toward the stream limit.
                         matches!(problem.retry, Retry::SameRequest | Retry::OtherNode)
                             || (problem.code == Code::LimitReached && self.give_up.is_none()),
                         retry_after.unwrap_or_default(),
@@ -191,7 +191,7 @@ impl<F: Frames> Reader<F> {
         }
     }
 
-    /// Take what the connection brings next. The connection is put back unless it ended.
+    /// Reads the next chunk, and keeps the connection unless it has ended.
     async fn read(&mut self, mut chunks: Chunks) -> Result<Option<F::Update>, Error> {
         match tokio::time::timeout(self.silence, chunks.next()).await {
             Ok(Some(Ok(chunk))) => {
@@ -203,11 +203,11 @@ impl<F: Frames> Reader<F> {
             }
             Ok(Some(Err(error))) => Ok(Some(self.cut(error.to_string()).await)),
             Ok(None) => Ok(Some(self.cut("the connection was closed".to_owned()).await)),
-            Err(_) => Ok(Some(self.cut("the connection fell silent".to_owned()).await)),
+            Err(_) => Ok(Some(self.cut("no data or heartbeat arrived in time".to_owned()).await)),
         }
     }
 
-    /// The connection is gone. A line it left unfinished is dropped: it comes again.
+    /// Handles a lost connection. An incomplete line is discarded, because the server resends it.
     async fn cut(&mut self, detail: String) -> F::Update {
         self.client.transport.routes.leave(self.route);
         tokio::time::sleep(self.backoff.next()).await;
@@ -229,7 +229,7 @@ impl<F: Frames> Reader<F> {
         }
     }
 
-    /// Turn all complete lines into updates; false if one of them ended the stream.
+    /// Converts all complete lines into updates. Returns false if one of them was the connection's last frame.
     fn take_lines(&mut self) -> Result<bool, Error> {
         while let Some(found) = self.buffer[self.scanned..].iter().position(|byte| *byte == b'\n') {
             let line = self.buffer.split_to(self.scanned + found);

@@ -1,4 +1,4 @@
-//! Groups: be a member, see who else is, and whose share of the work is what.
+//! Groups: joining, listing the members, and dividing work among them.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use crate::ticket::Name;
 use crate::transport::POLL;
 use crate::{Coracle, Error, LossReason, Session, WatchBuilder};
 
-/// A group. For what can go wrong see [`Error`].
+/// A handle to one group. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Group {
     client: Coracle,
@@ -27,30 +27,32 @@ pub struct Group {
     path: String,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once, on the type")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Group {
     pub(crate) fn new(client: Coracle, name: &str) -> Self {
         let path = format!("/v1/groups/{}", escape(name.as_bytes()));
         Self { client, name: name.to_owned(), path }
     }
 
-    /// Be in the group under this name.
+    /// Prepares to join the group as member `id`. Finish with [`Join::start`].
     pub fn join(&self, id: impl Into<String>) -> Join {
         let said = Said { payload: Value::untyped(""), progress: None };
         Join { group: self.clone(), id: id.into(), ttl: None, said, give_up_after: Duration::MAX }
     }
 
-    /// Who is there.
+    /// Returns the group and its members.
     pub async fn show(&self) -> Result<api::Group, Error> {
         self.client.ask(Call::get(&self.path)).await
     }
 
-    /// Who is there, and whose each of so many slots is. The `view` of the answer tells this division from any other.
+    /// Returns the members with their shares of `slots` slots. The response's `view` uniquely identifies this
+    /// assignment.
     pub async fn shares(&self, slots: u64) -> Result<api::Group, Error> {
         self.client.ask(Call::get(&self.path).query("slots", slots.to_string())).await
     }
 
-    /// Wait until so many are there; `None` if they are not in time. [`Duration::MAX`] waits without end.
+    /// Waits until the group has at least `min` members. Returns `None` on timeout. [`Duration::MAX`] waits
+    /// indefinitely.
     pub async fn wait_for(&self, min: u64, wait: Duration) -> Result<Option<api::Group>, Error> {
         let end = Instant::now().checked_add(wait);
         loop {
@@ -66,12 +68,12 @@ impl Group {
         }
     }
 
-    /// Take a member out, whoever it belongs to.
+    /// Removes a member, even one that belongs to another client.
     pub async fn remove(&self, id: &str) -> Result<api::Left, Error> {
         self.client.ask(Call::change(Method::DELETE, self.member(id))).await
     }
 
-    /// Follow comings and goings.
+    /// Watches members join and leave.
     pub fn watch(&self) -> WatchBuilder<api::Group> {
         WatchBuilder::new(self.client.clone(), Call::get(&self.path))
     }
@@ -81,22 +83,22 @@ impl Group {
     }
 }
 
-/// What a member says of itself.
+/// The value and progress that a member publishes.
 #[derive(Debug, Clone)]
 struct Said {
     payload: Value,
     progress: Option<u8>,
 }
 
-/// One stay in the group. All that it says carries its name, so nothing brings it back once it was taken out.
+/// One period of membership. Every update carries its claim name, so no update can re-add a member that was removed.
 struct Member {
     session: Session,
     name: Name,
 }
 
-/// A member to be.
+/// A builder for joining a group.
 #[derive(Debug, Clone)]
-#[must_use = "one is in the group by awaiting start()"]
+#[must_use = "await start() to join the group"]
 pub struct Join {
     group: Group,
     id: String,
@@ -106,31 +108,31 @@ pub struct Join {
 }
 
 impl Join {
-    /// What it says of itself, at most 4 KiB.
+    /// Sets the value that the member publishes, at most 4 KiB.
     pub fn payload(mut self, payload: impl Into<Value>) -> Self {
         self.said.payload = payload.into();
         self
     }
 
-    /// How long it stays when this process is gone; the server's default is 15 s.
+    /// Sets how long the member remains after this process stops renewing it. The server's default is 15 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// How long to keep trying to rejoin while credentials from a file are rejected; without limit if not given. The member is
-    /// then [removed](Membership::removed). With other credentials the first rejection is final.
+    /// Sets how long to keep trying to rejoin while credentials from a file are rejected. By default there is no limit.
+    /// The member is then [removed](Membership::removed). With other credentials, the first rejection is final.
     pub fn give_up_after(mut self, limit: Duration) -> Self {
         self.give_up_after = limit;
         self
     }
 
-    /// Join, with a session of its own. From then on it stays a member whatever happens to that session, until the
-    /// [`Membership`] is dropped: a membership heals. Only who is taken out by somebody, or replaced by another of the
-    /// same name, stays out.
+    /// Joins the group with a dedicated session. Until the [`Membership`] is dropped, the member rejoins automatically
+    /// whenever that session is lost. It does not rejoin after it is removed explicitly or replaced by another member
+    /// with the same ID.
     ///
     /// # Errors
-    /// If it cannot join now; see [`Error`].
+    /// Fails if the initial join fails. See [`Error`].
     pub async fn start(self) -> Result<Membership, Error> {
         let (member, joined) = self.enter(&self.said).await?;
         let shared = Arc::new(Shared {
@@ -163,7 +165,8 @@ impl Join {
     }
 }
 
-/// A member that stays one until this is dropped (best effort; [`Membership::leave`] is sure).
+/// A group membership that is kept alive in the background. Dropping it leaves the group on a best-effort basis. Use
+/// [`Membership::leave`] to wait for confirmation.
 #[derive(Debug)]
 pub struct Membership {
     shared: Arc<Shared>,
@@ -174,20 +177,21 @@ pub struct Membership {
 struct Shared {
     said: Mutex<Said>,
     changed: Notify,
-    /// The last answer to joining; `None` while it is no member.
+    /// The last join response, or `None` while the client is not a member.
     joined: watch::Sender<Option<api::Joined>>,
     session: watch::Sender<Session>,
-    /// Why it is out for good.
+    /// Why the membership ended permanently.
     removed: watch::Sender<Option<LossReason>>,
 }
 
 impl Membership {
-    /// Say something new of itself.
+    /// Publishes a new value for this member. It is sent in the background.
+    #[doc(alias("set_payload", "publish"))]
     pub fn say(&self, payload: impl Into<Value>) {
         self.update(|said| said.payload = payload.into());
     }
 
-    /// Say how far the work has come, 0 to 100.
+    /// Reports the member's progress, 0 to 100.
     pub fn report(&self, percent: u8) {
         self.update(|said| said.progress = Some(percent.min(100)));
     }
@@ -197,32 +201,34 @@ impl Membership {
         self.shared.changed.notify_one();
     }
 
-    /// How it joined last; `None` while it is out: on its way back, or for good.
+    /// Returns the last join response, or `None` while the member is rejoining or after it was removed.
     #[must_use]
     pub fn joined(&self) -> Option<api::Joined> {
         self.shared.joined.borrow().clone()
     }
 
-    /// Every time it is out (`None`) or in again, from now on; see [`Membership::removed`] for when it stays out.
+    /// Returns a receiver that is updated whenever the member drops out (`None`) or rejoins. See
+    /// [`Membership::removed`] for permanent removal.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<Option<api::Joined>> {
         self.shared.joined.subscribe()
     }
 
-    /// Why it is out for good, if it was refused for who we are.
+    /// Returns the reason if the membership ended because its requests were rejected with 401 or 403.
     #[must_use]
+    #[doc(alias = "rejection")]
     pub fn refusal(&self) -> Option<LossReason> {
         self.shared.removed.borrow().filter(|reason| *reason != LossReason::Revoked)
     }
 
-    /// Wait until it is out for good: somebody took the member out, or another has joined under its name. That is
-    /// heard within about a second. Or we may [not be one](Membership::refusal) any more.
+    /// Waits until the membership ends permanently: the member was removed or replaced, which is detected within about
+    /// a second, or its credentials were [rejected](Membership::refusal).
     pub async fn removed(&self) {
         let mut removed = self.shared.removed.subscribe();
         let mut session = self.shared.session.subscribe();
         loop {
             let _listener = session.borrow_and_update().listen();
-            // Both senders are ours.
+            // `self` owns both senders, so neither channel can close.
             tokio::select! {
                 _ = removed.wait_for(Option::is_some) => return,
                 _ = session.changed() => {}
@@ -230,7 +236,7 @@ impl Membership {
         }
     }
 
-    /// Leave, and be sure of it.
+    /// Leaves the group and waits for confirmation.
     ///
     /// # Errors
     /// See [`Error`].
@@ -243,12 +249,12 @@ impl Membership {
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        // With the keeper goes the last of its session, which closes it.
+        // Aborting the task releases its session handle. Dropping the last handle closes the session.
         self.keeper.abort();
     }
 }
 
-/// Say what is new, and come back whenever the session is lost.
+/// Publishes the member's updates, and rejoins whenever its session is lost.
 async fn keep(join: Join, shared: Arc<Shared>, mut member: Member) {
     let rotation = &join.group.client.transport.rotation;
     loop {
@@ -280,7 +286,7 @@ async fn keep(join: Join, shared: Arc<Shared>, mut member: Member) {
     }
 }
 
-/// Say what is new, until the answer is that the member was taken out, or is refused.
+/// Publishes updates until a response shows that the member was removed or its credentials are rejected.
 async fn say_news(join: &Join, shared: &Shared, member: &Member) -> LossReason {
     loop {
         shared.changed.notified().await;
@@ -303,7 +309,7 @@ async fn say_news(join: &Join, shared: &Shared, member: &Member) -> LossReason {
     }
 }
 
-/// Wait until somebody takes the member of this session out.
+/// Waits until this session's member is removed from the group.
 async fn taken_out(join: &Join, session: &Session) {
     let mut losses = session.told_losses();
     while let Some(lost) = losses.recv().await {
@@ -314,11 +320,11 @@ async fn taken_out(join: &Join, session: &Session) {
             return;
         }
     }
-    // That is the loss of the session.
+    // The session itself was lost, which the caller handles.
     std::future::pending::<()>().await;
 }
 
-/// A new session, and a member again, however long it takes; or why we are refused.
+/// Rejoins with a new session, retrying until that succeeds or a 401 or 403 is final.
 async fn again(join: &Join, shared: &Shared) -> Result<Member, LossReason> {
     let mut backoff = Backoff::default();
     let mut rejections = Rejections::new(&join.group.client, join.give_up_after);

@@ -1,4 +1,4 @@
-//! A granted claim on a lock, semaphore or election: its token, its loss, its release.
+//! The guard of a granted lock, semaphore or election claim, and its fencing token.
 
 use std::fmt;
 use std::future::Future;
@@ -12,16 +12,17 @@ use crate::lock::Claim;
 use crate::ticket::Ticket;
 use crate::{Error, LossReason, Session};
 
-/// Proof of a claim, to be carried by whatever the claim protects. Refused with 412 `fence_stale` once the
-/// claim is no longer current.
+/// A claim's name and fencing token. Attach it to the writes that the claim protects. They fail with 412 `fence_stale`
+/// once the claim is no longer held.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "fencing token")]
 pub struct Fence {
     claim: String,
     token: u64,
 }
 
 impl Fence {
-    /// A claim such as `locks/deploy` with the token of its grant.
+    /// Creates a fence from a claim, such as `locks/deploy`, and the fencing token of its grant.
     #[must_use]
     pub fn new(claim: impl Into<String>, token: u64) -> Self {
         Self { claim: claim.into(), token }
@@ -32,7 +33,7 @@ impl Fence {
         self.token
     }
 
-    /// `locks/deploy`
+    /// Returns the claim, such as `locks/deploy`.
     #[must_use]
     pub fn claim(&self) -> String {
         self.claim.clone()
@@ -40,26 +41,27 @@ impl Fence {
 }
 
 impl fmt::Display for Fence {
-    /// As the header `If-Held` takes it; the name percent-encoded.
+    /// Formats the value of the `If-Held` header, with the name percent-encoded.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (family, name) = self.claim.split_once('/').unwrap_or(("", &self.claim));
         write!(f, "{family}/{}; token={}", escape(name.as_bytes()), self.token)
     }
 }
 
-/// A held lock, permits of a semaphore, or a term as the leader. Dropping it gives it back in the background;
-/// [`ClaimGuard::release`] waits for that, and tells whether it was ours to the end.
+/// A held lock, semaphore permits or leadership. Dropping the guard releases the claim in the background.
+/// [`ClaimGuard::release`] waits for the release, and reports whether the claim was held until then.
 ///
-/// The hold is as good as its session: a process that was paused may still *believe* it has it.
-/// Give the [`Fence`] to whatever it writes.
+/// The claim lasts only as long as its session, and a process that was paused may wrongly believe that it still holds
+/// it. Attach the [`Fence`] to every write that depends on the claim.
 #[derive(Debug)]
+#[doc(alias = "LockGuard")]
 pub struct ClaimGuard {
     ticket: Ticket,
     claim: Claim,
     grant: Grant,
     mode: Mode,
     session: Session,
-    /// The session was opened for this claim and ends with it.
+    /// Whether the session was opened for this claim and is closed with it.
     own_session: bool,
 }
 
@@ -75,13 +77,13 @@ impl ClaimGuard {
         Self { ticket, claim, grant, mode, session, own_session }
     }
 
-    /// The fencing token: higher than that of every earlier holder.
+    /// Returns the fencing token, which is greater than that of every earlier holder.
     #[must_use]
     pub fn token(&self) -> u64 {
         self.grant.token
     }
 
-    /// Of a lock; exclusive for all else.
+    /// Returns the lock mode. It is always exclusive for semaphores and elections.
     #[must_use]
     pub fn mode(&self) -> Mode {
         self.mode
@@ -102,13 +104,13 @@ impl ClaimGuard {
         &self.session
     }
 
-    /// Time for which it is still ours without another renewal; zero once lost.
+    /// Returns how long the claim remains valid without another renewal, or zero if it is lost.
     #[must_use]
     pub fn valid_for(&self) -> Duration {
         if self.check().is_err() { Duration::ZERO } else { self.session.valid_for() }
     }
 
-    /// Whether it is still ours, by our own clock.
+    /// Checks that the claim is still held according to the local clock, without contacting the cluster.
     ///
     /// # Errors
     /// [`Error::ClaimLost`].
@@ -119,17 +121,17 @@ impl ClaimGuard {
         }
     }
 
-    /// Wait until it is lost. A break or transfer is heard within about a second, whatever the ttl.
+    /// Waits until the claim is lost. A break or transfer is detected within about a second, regardless of the TTL.
     pub async fn lost(&self) -> LossReason {
         let _listener = self.session.listen();
         self.session.loss_of(Some((&self.claim, self.grant))).await
     }
 
-    /// Run a block for as long as the claim is held. If it is lost, the block is cancelled where it
-    /// stands and the answer is [`Error::ClaimLost`], also if the loss shows only when the block is done.
+    /// Runs `block` while the claim is held. If the claim is lost, the block is cancelled at its current await point.
     ///
     /// # Errors
-    /// [`Error::ClaimLost`], or what the block returns.
+    /// [`Error::ClaimLost`], even if the loss is detected only after the block has finished. Otherwise the block's
+    /// error.
     pub async fn run<T, E, F>(&self, block: impl FnOnce(Fence) -> F) -> Result<T, E>
     where
         F: Future<Output = Result<T, E>>,
@@ -145,13 +147,14 @@ impl ClaimGuard {
         done
     }
 
-    /// Give it back, and be sure of it.
+    /// Releases the claim and waits for confirmation.
     ///
     /// # Errors
-    /// [`Error::ClaimLost`] if it was not ours any more; see [`Error`].
+    /// [`Error::ClaimLost`] if the claim was no longer held. See [`Error`] for other failures.
+    #[doc(alias = "unlock")]
     pub async fn release(self) -> Result<(), Error> {
         let held = self.check();
-        // Closing a session of its own would release it, too, but not tell whether the token was still current.
+        // Closing a dedicated session would also release the claim, but would not report whether the token was current.
         let released = self.ticket.end().await;
         if self.own_session {
             self.session.close_after(released.as_ref().err()).await;

@@ -1,4 +1,4 @@
-//! When a service registration or a group membership stops trying after its requests were rejected.
+//! Decides when a service registration or group membership stops retrying after 401 or 403 responses.
 
 use std::time::{Duration, Instant};
 

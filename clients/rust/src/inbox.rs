@@ -1,4 +1,4 @@
-//! Receiving and settling by receipt: what queues and durable subscriptions have in common.
+//! Receiving, acknowledging and renewing deliveries, shared by queues and durable subscriptions.
 
 use std::time::{Duration, Instant};
 
@@ -12,30 +12,30 @@ use crate::errand::{Errand, LINGER, PATIENCE, Tried, send_or_undo, wait_for_earl
 use crate::transport::Answer;
 use crate::{Coracle, Error};
 
-/// Longest single request of a wait: a node that died silently costs no more than this.
+/// The longest single long poll of a receive. It bounds the time lost to a node that fails silently.
 const STEP: Duration = Duration::from_secs(20);
 
-/// How long after its start a receive that may wait is heard out when its caller has gone: enough for messages that were
-/// ready. After that it is cut, so that later ones go to somebody who is there.
+/// How long after its start a cancelled waiting receive continues. This is enough for messages that were ready. The
+/// request is then aborted, so that later messages go to an active receiver.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
-/// The answer to a receive.
+/// The response to a receive.
 pub(crate) trait Batch: DeserializeOwned + Send {
-    /// Whether it ends a wait.
+    /// Returns whether the response has anything that ends a wait.
     fn has_news(&self) -> bool;
 
     fn receipts(&self) -> Vec<String>;
 
-    /// Keep the deliveries whose receipts pass.
+    /// Keeps only the deliveries for whose receipts `keep` returns true.
     fn retain(&mut self, keep: impl Fn(&str) -> bool);
 
-    /// How long its deliveries last, if the client keeps track of that.
+    /// Returns the deliveries' visibility timeout, if the client tracks it.
     fn visibility(&self, _asked: Option<Duration>) -> Option<Duration> {
         None
     }
 }
 
-/// Where messages are received and settled, by its path.
+/// A queue or subscription that delivers messages, identified by its URL path.
 #[derive(Debug, Clone)]
 pub(crate) struct Inbox {
     pub(crate) client: Coracle,
@@ -70,14 +70,14 @@ impl Inbox {
         self.client.ask(call.json(&Receipts { receipts })?).await
     }
 
-    /// One round of attempts to renew a delivery that lasts for `visibility`.
+    /// Makes one round of hedged attempts to renew a delivery whose visibility timeout is `visibility`.
     pub(crate) async fn keep(
         &self,
         receipt: &str,
         asked: Option<Duration>,
         visibility: Duration,
     ) -> Result<SettledMany, Error> {
-        // A renewal that is repeated does no harm, so it needs no key.
+        // Repeating a renewal is harmless, so it needs no idempotency key.
         let call = Call::new(Method::POST, format!("{}/renew", self.path))
             .query_some("visibility", asked.map(Span::from))
             .json(&Receipts { receipts: vec![receipt.to_owned()] })?;
@@ -86,12 +86,13 @@ impl Inbox {
         answer.map_err(|failure| failure.into_error(Effect::Unknown))?.json()
     }
 
-    /// An errand that acknowledges deliveries.
+    /// Returns a cleanup task that acknowledges deliveries.
     pub(crate) fn ack_later(&self, receipts: Vec<String>) -> Option<Errand> {
         self.errand(self.change("ack"), receipts)
     }
 
-    /// An errand that gives back deliveries which nobody has seen: at once, and uncounted.
+    /// Returns a cleanup task that requeues deliveries the application has not seen, immediately and without counting
+    /// them.
     pub(crate) fn give_back(&self, receipts: Vec<String>) -> Option<Errand> {
         self.errand(self.change("nack").query("delay", "0s").query("count", "false"), receipts)
     }
@@ -103,8 +104,9 @@ impl Inbox {
         Some(Errand::new(&self.client, call.json(&Receipts { receipts }).ok()?, Tried::For(PATIENCE)))
     }
 
-    /// Receive until there is news or the wait is over; and from when the visibility counts. An answer that comes after the
-    /// future was dropped is shown to `unseen`, and its deliveries are given back.
+    /// Receives until there is a result or the wait ends. Returns the batch and the start of its visibility timeout.
+    ///
+    /// A response that arrives after the future was dropped is passed to `unseen`, and its deliveries are requeued.
     pub(crate) async fn receive<T: Batch>(
         &self,
         terms: &Terms,
@@ -114,7 +116,7 @@ impl Inbox {
         let end = Instant::now().checked_add(terms.wait);
         loop {
             let left = end.map_or(STEP, |end| end.saturating_duration_since(Instant::now()));
-            // A lost answer is asked for again under the same key: the same messages, not the next ones.
+            // Retries use the same idempotency key, so a lost response yields the same messages again.
             let mut call = self
                 .change("receive")
                 .query("max", terms.max.to_string())
@@ -133,12 +135,12 @@ impl Inbox {
             let linger = if left.is_zero() { LINGER } else { AT_ONCE };
             let answer = send_or_undo(&self.client, call, linger, undo).await?;
             let mut batch: T = answer.json()?;
-            // An older server does not tell how long it waited: then much of the time may only seem to be gone.
+            // An older server does not report how long it waited, so a delivery may look older than it is.
             let visibility = batch.visibility(terms.visibility);
             let is_recent = |since: &Moment| visibility.is_none_or(|time| !(*since + time / 3).has_come());
             let since = match answer.took_effect().filter(is_recent) {
                 Some(since) => since,
-                // They last as long as the session; a renewal would set them a time.
+                // These deliveries last as long as the session. A renewal would give them a visibility timeout.
                 None if terms.session.is_some() && visibility.or(terms.visibility).is_none() => answer.sent,
                 None => self.confirm(&mut batch, visibility.or(terms.visibility)).await?,
             };
@@ -148,7 +150,8 @@ impl Inbox {
         }
     }
 
-    /// Renew deliveries of unknown age, and leave out those that are over; from when the rest count.
+    /// Renews deliveries of unknown age and removes those that have ended. Returns the start of the new visibility
+    /// timeout.
     async fn confirm(&self, batch: &mut impl Batch, visibility: Option<Duration>) -> Result<Moment, Error> {
         let asked = Moment::now();
         let Some(giving_back) = self.give_back(batch.receipts()) else { return Ok(asked) };
@@ -162,7 +165,7 @@ impl Inbox {
     }
 }
 
-/// How messages are received.
+/// The parameters of a receive.
 #[derive(Debug, Clone)]
 pub(crate) struct Terms {
     pub(crate) max: u32,
@@ -171,8 +174,9 @@ pub(crate) struct Terms {
     pub(crate) session: Option<SessionId>,
 }
 
-/// Messages to be received from a [`crate::Queue`] or [`crate::Subscription`]; await it for one answer. Nothing to be
-/// had is an empty one. If the future is dropped, what has arrived for it is given back, uncounted.
+/// A request to receive from a [`crate::Queue`] or [`crate::Subscription`]. Awaiting it returns one batch, which is
+/// empty if no message is available. If the future is dropped, messages that arrived for it are requeued without
+/// counting as a delivery.
 #[derive(Debug, Clone)]
 #[must_use = "nothing is received before it is awaited"]
 pub struct Receive<S> {
@@ -186,41 +190,42 @@ impl<S> Receive<S> {
         Self { source, terms }
     }
 
-    /// At most so many, 1 to 100.
+    /// Sets the maximum number of messages: 1 (the default) to 100.
     pub fn max(mut self, max: u32) -> Self {
         self.terms.max = max;
         self
     }
 
-    /// How long to wait for the first. [`Duration::MAX`] waits without end.
+    /// Sets how long to wait for the first message. [`Duration::MAX`] waits indefinitely.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.terms.wait = wait;
         self
     }
 
-    /// How long a delivery is nobody else's; as the queue or subscription has it unless said.
+    /// Sets the visibility timeout, during which no other receiver gets the message. The default is that of the queue
+    /// or subscription.
     pub fn visibility(mut self, visibility: Duration) -> Self {
         self.terms.visibility = Some(visibility);
         self
     }
 
-    /// The deliveries live with this session instead of a time. An exclusive subscription and a queue of a single
-    /// active consumer need one.
+    /// Attaches the deliveries to a session instead of a visibility timeout. This is required for an exclusive
+    /// subscription or a `single_active` queue.
     pub fn session(mut self, session: SessionId) -> Self {
         self.terms.session = Some(session);
         self
     }
 }
 
-/// How a delivery is given back.
+/// Options for a negative acknowledgement, which returns a message for redelivery.
 #[derive(Debug, Clone, Default)]
 pub struct Nack {
-    /// Not again before; the queue's back-off unless said.
+    /// The delay before redelivery. The default is the queue's backoff.
     pub delay: Option<Duration>,
-    /// The delivery does not count: a worker that shuts down.
+    /// Do not count this delivery toward `max_deliveries`, for example because the worker is shutting down.
     pub uncounted: bool,
-    /// To the dead letters at once.
+    /// Make the message a dead letter immediately.
     pub fatal: bool,
-    /// For people.
+    /// A human-readable reason for the failure.
     pub reason: Option<String>,
 }

@@ -1,7 +1,7 @@
-//! The session keeper: renews in the background and knows, by our own clock, how long we may rely on it.
+//! Keeps a session alive in the background, and tracks by the local clock how long it can be relied on.
 //!
-//! Validity is counted from when the last answered renewal was *sent*, so it ends here before it ends at the
-//! server. Once lost, a session is never revived: whoever needs one opens another.
+//! Validity is counted from when the last successful renewal was *sent*, so it ends on the client before it ends on the
+//! server. A lost session is never revived; the caller must open a new one.
 
 mod lookout;
 mod renewal;
@@ -27,20 +27,22 @@ use lookout::Listener;
 pub(crate) use status::Grant;
 use status::Status;
 
-/// How a session stands, by our own clock.
+/// The state of a session according to the local clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SessionState {
-    /// Renewed in time.
+    /// Renewals are succeeding.
     Active,
-    /// The last renewal failed, or was [refused](Session::refused); it still counts until its validity ends.
+    /// The last renewal failed or was [rejected](Session::refused). The session remains valid for
+    /// [`Session::valid_for`].
     Suspended,
-    /// Over, for good.
+    /// The session has ended permanently.
     Lost(LossReason),
 }
 
-/// An open session that renews itself. Clones share it; dropping the last one closes it, best effort:
-/// [`Session::close`] is sure.
+/// An open session that is renewed in the background. Clones share the session. Dropping the last clone closes it on a
+/// best-effort basis. Use [`Session::close`] to wait for confirmation.
 #[derive(Debug, Clone)]
+#[doc(alias = "lease")]
 pub struct Session {
     inner: Arc<Inner>,
 }
@@ -49,7 +51,7 @@ pub struct Session {
 struct Inner {
     shared: Arc<Shared>,
     keeper: AbortHandle,
-    /// Where the keeper runs.
+    /// The runtime of the keep-alive task.
     runtime: Handle,
 }
 
@@ -61,15 +63,15 @@ struct Shared {
     status: watch::Sender<Status>,
     progress: Mutex<Option<Progress>>,
     renew_now: Notify,
-    /// How many wait for a loss.
+    /// The number of callers that are waiting for a loss.
     listeners: watch::Sender<usize>,
 }
 
-/// A look at a session that does not keep it open.
+/// Observes whether a session is alive, without keeping it open.
 #[derive(Debug, Clone)]
 pub(crate) struct Life {
     status: watch::Receiver<Status>,
-    /// Where it is renewed.
+    /// The runtime that renews the session.
     pub runtime: Handle,
 }
 
@@ -80,7 +82,7 @@ impl Life {
 }
 
 impl Session {
-    /// Keep a session that was valid for `valid_for` when it was asked for at `sent`.
+    /// Starts renewing a session that is valid for `valid_for`, counted from `sent`.
     pub(crate) fn keep(
         client: Coracle,
         id: SessionId,
@@ -97,7 +99,7 @@ impl Session {
             renew_now: Notify::new(),
             listeners: watch::Sender::new(0),
         });
-        // An opening that was repeated has less than the ttl left.
+        // If the open request was retried, less than the full TTL remains.
         let due = sent + valid_for.saturating_sub(ttl / 3 * 2);
         let (runtime, kept) = (Handle::current(), Arc::clone(&shared));
         let keeper = runtime.spawn(async move {
@@ -106,7 +108,7 @@ impl Session {
                 () = lookout::look_out(&kept) => return,
             };
             if matches!(reason, LossReason::Unauthenticated | LossReason::Forbidden) {
-                // The cluster keeps its last promise, so the holder has that time to stop in order.
+                // The last renewal still holds, so the application has that time to stop cleanly.
                 kept.status.send_modify(|status| {
                     status.refusal = Some(reason);
                     status.set_state(SessionState::Suspended);
@@ -132,11 +134,11 @@ impl Session {
     #[must_use]
     pub fn state(&self) -> SessionState {
         let status = self.inner.shared.status.borrow();
-        // The clock is right even when the keeper had no chance to run.
+        // Check the clock, in case the keep-alive task has not had a chance to run.
         status.loss(None).map_or(status.state, SessionState::Lost)
     }
 
-    /// Time for which the session is still ours without another renewal; zero once lost.
+    /// Returns how long the session remains valid without another renewal, or zero if it is lost.
     #[must_use]
     pub fn valid_for(&self) -> Duration {
         match self.state() {
@@ -145,7 +147,7 @@ impl Session {
         }
     }
 
-    /// Every state from the current one on; ends after [`SessionState::Lost`].
+    /// Returns a stream of the current state and later changes. It ends after [`SessionState::Lost`].
     pub fn states(&self) -> impl Stream<Item = SessionState> + Send + use<> {
         let mut receiver = self.inner.shared.status.subscribe();
         receiver.mark_changed();
@@ -163,14 +165,15 @@ impl Session {
         })
     }
 
-    /// Whether our work has not moved for as long as [`crate::OpenSession::stall_after`] allows, by the last renewal.
+    /// Returns whether, as of the last renewal, the progress had not changed for [`crate::OpenSession::stall_after`].
     #[must_use]
     pub fn stalled(&self) -> bool {
         self.inner.shared.status.borrow().stalled
     }
 
-    /// What is taken from the session while it lives: locks that an operator breaks, keys and registrations that somebody
-    /// removes. Begins with the latest 1024 losses before this call, misses none after it, and ends with the session.
+    /// Returns a stream of what the live session loses, such as locks that an operator breaks or keys and registrations
+    /// that another client removes. It starts with the last 1024 earlier losses, misses no later one, and ends with the
+    /// session.
     pub fn losses(&self) -> impl Stream<Item = Lost> + Send + use<> {
         let start = (self.told_losses(), self.inner.shared.listeners.clone());
         futures::stream::unfold(start, |(mut losses, listeners)| async move {
@@ -179,7 +182,7 @@ impl Session {
         })
     }
 
-    /// Wait until the session is lost. If somebody else closes it, that is heard within about a second.
+    /// Waits until the session is lost. If another client closes it, that is detected within about a second.
     pub async fn lost(&self) -> LossReason {
         let _listener = self.listen();
         self.loss_of(None).await
@@ -190,30 +193,31 @@ impl Session {
     ///
     /// If the credentials come from a file, renewals continue after a 401. The session becomes [`SessionState::Active`] again
     /// if the file gets valid credentials of the same principal in that time.
+    #[doc(alias = "rejected")]
     pub async fn refused(&self) -> LossReason {
         let mut receiver = self.inner.shared.status.subscribe();
         loop {
             if let Some(reason) = receiver.borrow_and_update().refusal {
                 return reason;
             }
-            // The sender is ours.
+            // `self` owns the sender, so the channel cannot close.
             let _ = receiver.changed().await;
         }
     }
 
-    /// Have losses told within about a second, and not only when the next renewal is due.
+    /// Detects losses within about a second, rather than at the next renewal, until the guard is dropped.
     pub(crate) fn listen(&self) -> Listener {
         Listener::new(&self.inner.shared.listeners)
     }
 
-    /// Losses, as renewals tell them.
+    /// Subscribes to the losses that renewals report.
     pub(crate) fn told_losses(&self) -> mpsc::UnboundedReceiver<Lost> {
         let (reader, losses) = mpsc::unbounded_channel();
         self.inner.shared.status.send_modify(|status| status.add_reader(reader));
         losses
     }
 
-    /// Wait until a renewal or the clock tells that a claim is lost, or with `None` the session.
+    /// Waits until a renewal or the clock shows that `claim` is lost, or with `None` that the session is.
     pub(crate) async fn loss_of(&self, claim: Option<(&Claim, Grant)>) -> LossReason {
         let mut receiver = self.inner.shared.status.subscribe();
         loop {
@@ -221,7 +225,7 @@ impl Session {
                 return reason;
             }
             let valid_until = receiver.borrow().valid_until;
-            // The sender is ours.
+            // `self` owns the sender, so the channel cannot close.
             let _ = clock::before(valid_until, receiver.changed()).await;
         }
     }
@@ -230,22 +234,22 @@ impl Session {
         Life { status: self.inner.shared.status.subscribe(), runtime: self.inner.runtime.clone() }
     }
 
-    /// Why a claim of this session is lost, if it is.
+    /// Returns why a claim of this session was lost, or `None` if it is still held.
     pub(crate) fn claim_loss(&self, claim: &Claim, grant: Grant) -> Option<LossReason> {
         self.inner.shared.status.borrow().loss(Some((claim, grant)))
     }
 
-    /// Tell how far the work has come, 0 to 100; sent at once, with a renewal.
+    /// Reports the progress of the session's work, 0 to 100. It triggers an immediate renewal.
     pub fn report(&self, percent: u8, note: Option<String>) {
         let progress = Progress { percent: percent.min(100), note };
         *self.inner.shared.progress.lock().unwrap_or_else(PoisonError::into_inner) = Some(progress);
         self.inner.shared.renew_now.notify_one();
     }
 
-    /// Close the session: everything it holds is released, everything it waits for is given up.
+    /// Closes the session, which releases everything that it holds and cancels its waits.
     ///
     /// # Errors
-    /// See [`Error`]. A session that is already gone is no error.
+    /// See [`Error`]. Closing a session that has already ended is not an error.
     pub async fn close(self) -> Result<(), Error> {
         match self.inner.end().run().await {
             Err(error) if is_gone(&error) => Ok(()),
@@ -253,7 +257,8 @@ impl Session {
         }
     }
 
-    /// Close the session of one claim after its last call. If no node decided that, the caller does not wait again.
+    /// Closes a claim's dedicated session after the claim's last call. If that call had no definite result, the session
+    /// is closed in the background, so that the caller does not wait a second time.
     pub(crate) async fn close_after(&self, error: Option<&Error>) {
         let closing = self.inner.end();
         if !error.is_some_and(Error::is_undecided) {
@@ -269,7 +274,7 @@ impl Shared {
 }
 
 impl Inner {
-    /// End it here; the errand ends it in the cluster.
+    /// Ends the session locally, and returns the task that closes it in the cluster.
     fn end(&self) -> Errand {
         let Shared { client, id, ttl, .. } = &*self.shared;
         self.keeper.abort();

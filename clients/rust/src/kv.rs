@@ -1,4 +1,4 @@
-//! Keys and values: put, get, delete, append.
+//! The key-value API: put, get, delete and append.
 
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use crate::{Coracle, Error, Fence, History, List, Session, WatchBuilder};
 
 pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
-/// Keys and values. Keys are any bytes (1 to the limit of the server), values are any bytes.
+/// The key-value API. Keys and values are arbitrary bytes. A key is at least 1 byte and at most the server's limit.
 #[derive(Debug, Clone)]
 pub struct Kv {
     client: Coracle,
@@ -25,22 +25,22 @@ impl Kv {
         Self { client }
     }
 
-    /// Create or replace a key.
+    /// Creates or replaces a key.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Value>) -> Put {
         let call = Call::change(Method::PUT, path_of(key.as_ref()));
         Put { client: self.client.clone(), call, value: value.into(), fences: Vec::new() }
     }
 
-    /// Create or replace a key with a JSON value.
+    /// Creates or replaces a key with a JSON value.
     ///
     /// # Errors
-    /// The value cannot be JSON.
+    /// Fails if the value cannot be serialized as JSON.
     pub fn put_json(&self, key: impl AsRef<[u8]>, value: &impl Serialize) -> Result<Put, Error> {
         let json = serde_json::to_vec(value).map_err(|error| Error::Invalid(error.to_string()))?;
         Ok(self.put(key, Value::new(json, "application/json")))
     }
 
-    /// Create a key whose name the server makes: `directory`, `/`, and a number that rises with each append.
+    /// Creates a key with a server-generated name: `directory`, `/` and a number that increases with each append.
     pub fn append(&self, directory: impl AsRef<[u8]>, value: impl Into<Value>) -> Put {
         let mut key = directory.as_ref().to_vec();
         if !key.ends_with(b"/") {
@@ -50,7 +50,7 @@ impl Kv {
         Put { client: self.client.clone(), call, value: value.into(), fences: Vec::new() }
     }
 
-    /// Read a key; `None` if it does not exist.
+    /// Reads a key. The result is `None` if it does not exist.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Get {
         let key = key.as_ref();
         Get { client: self.client.clone(), call: Call::get(path_of(key)), key: key.into() }
@@ -61,7 +61,7 @@ impl Kv {
         Delete { client: self.client.clone(), call, fences: Vec::new() }
     }
 
-    /// Delete every key that starts with `prefix`; an empty prefix means all keys.
+    /// Deletes every key that starts with `prefix`. An empty prefix deletes all keys.
     pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> DeleteRange {
         let prefix = prefix.as_ref();
         let call =
@@ -69,33 +69,33 @@ impl Kv {
         DeleteRange { client: self.client.clone(), call, fences: Vec::new() }
     }
 
-    /// The keys that start with `prefix`, in key order.
+    /// Lists the keys that start with `prefix`, in key order.
     pub fn list(&self, prefix: impl AsRef<[u8]>) -> List {
         List::new(self.client.clone(), prefix.as_ref())
     }
 
-    /// The kept versions of one key.
+    /// Reads the retained versions of one key.
     pub fn history(&self, key: impl AsRef<[u8]>) -> History {
         History::new(self.client.clone(), key.as_ref())
     }
 
-    /// Follow one key.
+    /// Watches one key.
     pub fn watch(&self, key: impl AsRef<[u8]>) -> WatchBuilder<Entry> {
         WatchBuilder::new(self.client.clone(), Call::get(path_of(key.as_ref())))
     }
 
-    /// Follow every key that starts with `prefix`.
+    /// Watches every key that starts with `prefix`.
     pub fn watch_prefix(&self, prefix: impl AsRef<[u8]>) -> WatchBuilder<Entry> {
         WatchBuilder::new(self.client.clone(), Call::get("/v1/kv").query("prefix", prefix.as_ref()))
     }
 }
 
-/// Path of a key; through `?key=` where a path cannot carry it.
+/// Returns the URL path of a key, using `?key=` if the key cannot be expressed as a path.
 pub(crate) fn path_of(key: &[u8]) -> String {
     key_path(key).unwrap_or_else(|| Call::get("/v1/kv").query("key", key).path)
 }
 
-/// A put; await it.
+/// A put request. It is sent when awaited.
 #[derive(Debug)]
 #[must_use = "a put is sent when it is awaited"]
 pub struct Put {
@@ -106,48 +106,48 @@ pub struct Put {
 }
 
 impl Put {
-    /// Only if the key was last changed by `revision`; 412 `revision_mismatch` otherwise.
+    /// Requires that the key was last changed at `revision`. Otherwise the request fails with `revision_mismatch`.
     pub fn if_match(mut self, revision: u64) -> Self {
         self.call = self.call.header("if-match", format!("\"{revision}\""));
         self
     }
 
-    /// Only if the key does not exist; 412 `revision_mismatch` otherwise.
+    /// Requires that the key does not exist. Otherwise the request fails with `revision_mismatch`.
     pub fn if_absent(mut self) -> Self {
         self.call = self.call.header("if-none-match", "*");
         self
     }
 
-    /// Only while the claim is current; 412 `fence_stale` otherwise. May be given several times.
+    /// Requires that the claim is still held. Otherwise the request fails with `fence_stale`. Can be called repeatedly.
     pub fn fence(mut self, fence: Fence) -> Self {
         self.fences.push(fence);
         self
     }
 
-    /// The key lives with this session.
+    /// Attaches the key to `session`.
     pub fn session(self, session: &Session) -> Self {
         self.session_id(session.id())
     }
 
-    /// The key lives with this session.
+    /// Like [`Self::session`], with a session ID.
     pub fn session_id(mut self, session: SessionId) -> Self {
         self.call = self.call.query("session", session.to_string());
         self
     }
 
-    /// The key lives with a session of its own, which ends after `ttl` unless somebody renews it.
+    /// Attaches the key to a private session, which expires after `ttl` unless it is renewed.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.call = self.call.query("ttl", Span::from(ttl).to_string());
         self
     }
 
-    /// The key goes on living with the session it already has.
+    /// Keeps the key attached to its current session.
     pub fn keep_session(mut self) -> Self {
         self.call = self.call.flag("keep_session", true);
         self
     }
 
-    /// Answer what was there before.
+    /// Includes the previous entry in the response.
     pub fn return_previous(mut self) -> Self {
         self.call = self.call.query("return", "previous");
         self
@@ -170,7 +170,7 @@ impl IntoFuture for Put {
     }
 }
 
-/// A read; await it.
+/// A get request. It is sent when awaited.
 #[derive(Debug)]
 #[must_use = "a get is sent when it is awaited"]
 pub struct Get {
@@ -180,19 +180,19 @@ pub struct Get {
 }
 
 impl Get {
-    /// As it was at `revision`; 410 `compacted` if that is gone.
+    /// Reads the key as of `revision`. Fails with `compacted` if that revision is no longer retained.
     pub fn revision(mut self, revision: u64) -> Self {
         self.call = self.call.query("revision", revision.to_string());
         self
     }
 
-    /// Not older than `revision`, whatever node answers.
+    /// Reads a state no older than `revision`, whichever node responds.
     pub fn min_revision(mut self, revision: u64) -> Self {
         self.call = self.call.query("min_revision", revision.to_string());
         self
     }
 
-    /// From the state of the answering node, without asking the others: may be old.
+    /// Reads from the responding node without contacting the leader. The result may be out of date.
     pub fn stale(mut self) -> Self {
         self.call = self.call.query("consistency", "stale");
         self
@@ -212,7 +212,9 @@ impl IntoFuture for Get {
                 Err(error) => return Err(error),
             };
             let number = |name: &str| {
-                answer.number(name).ok_or_else(|| Error::Protocol(format!("no number in header={name}")))
+                answer
+                    .number(name)
+                    .ok_or_else(|| Error::Protocol(format!("missing or non-numeric header={name}")))
             };
             let (mod_revision, create_revision, version) =
                 (number("etag")?, number("coracle-create-revision")?, number("coracle-version")?);
@@ -224,7 +226,7 @@ impl IntoFuture for Get {
     }
 }
 
-/// A delete; await it.
+/// A request to delete a key. It is sent when awaited.
 #[derive(Debug)]
 #[must_use = "a delete is sent when it is awaited"]
 pub struct Delete {
@@ -234,26 +236,26 @@ pub struct Delete {
 }
 
 impl Delete {
-    /// Only if the key was last changed by `revision`; 412 `revision_mismatch` otherwise.
+    /// Requires that the key was last changed at `revision`. Otherwise the request fails with `revision_mismatch`.
     pub fn if_match(mut self, revision: u64) -> Self {
         self.call = self.call.header("if-match", format!("\"{revision}\""));
         self
     }
 
-    /// Only while the claim is current; 412 `fence_stale` otherwise. May be given several times.
+    /// Requires that the claim is still held. Otherwise the request fails with `fence_stale`. Can be called repeatedly.
     pub fn fence(mut self, fence: Fence) -> Self {
         self.fences.push(fence);
         self
     }
 
-    /// Answer what was there before.
+    /// Includes the previous entry in the response.
     pub fn return_previous(mut self) -> Self {
         self.call = self.call.query("return", "previous");
         self
     }
 }
 
-/// A delete of a range; await it.
+/// A request to delete a range of keys. It is sent when awaited.
 #[derive(Debug)]
 #[must_use = "a delete is sent when it is awaited"]
 pub struct DeleteRange {
@@ -263,7 +265,7 @@ pub struct DeleteRange {
 }
 
 impl DeleteRange {
-    /// Only while the claim is current; 412 `fence_stale` otherwise. May be given several times.
+    /// Requires that the claim is still held. Otherwise the request fails with `fence_stale`. Can be called repeatedly.
     pub fn fence(mut self, fence: Fence) -> Self {
         self.fences.push(fence);
         self

@@ -1,4 +1,4 @@
-//! Latches: count down, and wait until all have.
+//! Latches: counting down, and waiting for the count to reach zero.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::escape::escape;
 use crate::lock::STEP;
 use crate::{Coracle, Error, WatchBuilder};
 
-/// A latch. For what can go wrong see [`Error`].
+/// A handle to one latch. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Latch {
     client: Coracle,
@@ -19,26 +19,28 @@ pub struct Latch {
     ttl: Option<api::Span>,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once, on the type")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Latch {
     pub(crate) fn new(client: Coracle, name: String) -> Self {
         let path = format!("/v1/latches/{}", escape(name.as_bytes()));
         Self { client, name, path, ttl: None }
     }
 
-    /// If it is made: it goes so long after it was last counted down. Otherwise it stays until it is deleted.
+    /// Sets the TTL with which the latch is created: it is deleted this long after the last count-down. By default it
+    /// never expires.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl.into());
         self
     }
 
-    /// Make it, to open when so many have counted down. Made already as it is, nothing happens.
+    /// Creates a latch that opens after `count` count-downs. Does nothing if it already exists with the same
+    /// configuration.
     pub async fn create(&self, count: u64) -> Result<api::Latch, Error> {
         self.make(api::LatchConfig { count: Some(count), ttl: self.ttl, ..api::LatchConfig::default() }).await
     }
 
-    /// Make it, to open when all of these have counted down; nobody else can.
+    /// Creates a latch that opens once all `members` have counted down. No other ID can count it down.
     pub async fn create_for<I>(&self, members: I) -> Result<api::Latch, Error>
     where
         I: IntoIterator,
@@ -52,16 +54,16 @@ impl Latch {
         self.client.ask(Call::change(Method::PUT, &self.path).json(&config)?).await
     }
 
-    /// Count down; the same id counts once.
+    /// Counts down. Each `id` counts only once.
     pub async fn count_down(&self, id: &str) -> Result<api::CountedDown, Error> {
         let call = Call::change(Method::POST, format!("{}/count_down", self.path)).query("id", id);
         self.client.ask(call).await
     }
 
-    /// Wait until it is open; also for one that is not made yet. [`Duration::MAX`] waits without end.
+    /// Waits until the latch is open, even if it does not exist yet. [`Duration::MAX`] waits indefinitely.
     ///
     /// # Errors
-    /// `latch_closed` or `latch_not_found` when the time is over.
+    /// `latch_closed` or `latch_not_found` if the wait times out.
     pub async fn wait(&self, wait: Duration) -> Result<api::Latch, Error> {
         let end = Instant::now().checked_add(wait);
         loop {
@@ -87,7 +89,7 @@ impl Latch {
         self.client.ask(Call::change(Method::DELETE, &self.path)).await
     }
 
-    /// Follow it.
+    /// Watches the latch.
     pub fn watch(&self) -> WatchBuilder<api::Latch> {
         WatchBuilder::new(self.client.clone(), Call::get(&self.path))
     }

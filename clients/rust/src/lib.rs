@@ -1,4 +1,4 @@
-//! Client library of Coracle.
+//! The async Rust client for Coracle, a coordination service with keys, locks, elections, queues and service discovery.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), coracle_client::Error> {
@@ -14,15 +14,16 @@
 //! # Ok(()) }
 //! ```
 //!
-//! What it takes care of:
-//! - several endpoints: it stays with one until that fails, then goes on with the next, with back-off;
-//! - one `Idempotency-Key` per logical change, the same on each retry, so that a retry has one effect;
-//! - a token on every call, or a login that is made again when it has ended;
-//! - streams that resume after a cut without losing or repeating a change, and say when they had to;
-//! - a registration that is renewed, and made again after a loss (`c.service("web").register(..)`);
-//! - a session keeper, and loss told three ways: as an event, by cancelling the guarded block, by an error.
+//! The client handles the following:
+//! - Failover: it uses one endpoint until that fails, then moves to the next, with backoff.
+//! - Idempotent retries: all attempts of a write carry the same `Idempotency-Key`, so it is applied at most once.
+//! - Authentication: it sends a token with every call, and logs in again when a login ends.
+//! - Streams: they resume after a disconnect without losing or repeating a change, and report any gap.
+//! - Service registrations: they are renewed, and recreated after a loss (`c.service("web").register(..)`).
+//! - Sessions: they are kept alive. A loss is reported as an event, by cancelling the guarded block, and as an error.
 //!
-//! Deliberately not here: any state machine logic. Waiting lines, tokens and expiry live in the server.
+//! The client deliberately contains no state machine logic. Wait queues, fencing tokens and expiry are all in the
+//! server.
 
 mod all;
 mod auth;
@@ -73,7 +74,7 @@ pub use client::{Builder, Coracle};
 pub use cluster::ClusterApi;
 pub use coracle_api as api;
 pub use counter::{AddToCounter, Counter, SetCounter};
-/// For lines that the command line prints to be typed.
+/// Shell quoting, for commands that the CLI prints for the user to run.
 #[doc(hidden)]
 pub use curl::quote;
 pub use election::{Campaign, Elections};

@@ -1,4 +1,4 @@
-//! The limits of a server.
+//! Reads a server's limits.
 
 use coracle_api::LimitsV2;
 
@@ -6,7 +6,7 @@ use crate::call::Call;
 use crate::{Coracle, Error};
 
 impl Coracle {
-    /// All limits of the server.
+    /// Returns all limits of the server.
     ///
     /// # Errors
     /// See [`Error`].

@@ -1,4 +1,4 @@
-//! Lists of keys, page by page at one revision, and histories of one key.
+//! Reads paginated lists of keys at one revision, and the history of one key.
 
 use std::future::IntoFuture;
 
@@ -9,7 +9,7 @@ use crate::call::Call;
 use crate::kv::Pending;
 use crate::{Coracle, Error};
 
-/// Keys with a common prefix.
+/// A request to list the keys with a common prefix.
 #[derive(Debug, Clone)]
 #[must_use = "a list is read by page(), all(), entries() or count()"]
 pub struct List {
@@ -22,51 +22,52 @@ impl List {
         Self { client, call: Call::get("/v1/kv").query("prefix", prefix) }
     }
 
-    /// Keys and numbers without values.
+    /// Returns keys and their revisions without values.
     pub fn keys_only(mut self) -> Self {
         self.call = self.call.flag("keys_only", true);
         self
     }
 
-    /// Items of a page; the server's default is 100 and its maximum 1000.
+    /// Sets the page size. The server's default is 100, and its maximum is 1000.
     pub fn limit(mut self, limit: u64) -> Self {
         self.call = self.call.query("limit", limit.to_string());
         self
     }
 
-    /// Keys that go on after the next `/` are grouped into prefixes, as in a folder.
+    /// Groups keys that contain a further `/` into common prefixes, like the subdirectories in a directory listing.
+    #[doc(alias = "delimiter")]
     pub fn folder(mut self) -> Self {
         self.call = self.call.query("delimiter", "/");
         self
     }
 
-    /// From the last key to the first.
+    /// Lists in descending key order.
     pub fn descending(mut self) -> Self {
         self.call = self.call.query("order", "desc");
         self
     }
 
-    /// As it was at `revision`; 410 `compacted` if that is gone.
+    /// Lists the keys as of `revision`. Fails with `compacted` if that revision is no longer retained.
     pub fn revision(mut self, revision: u64) -> Self {
         self.call = self.call.query("revision", revision.to_string());
         self
     }
 
-    /// From the state of the answering node, without asking the others: may be old.
+    /// Reads from the responding node without contacting the leader. The result may be out of date.
     pub fn stale(mut self) -> Self {
         self.call = self.call.query("consistency", "stale");
         self
     }
 
-    /// One page: the first, or the one after `cursor`.
+    /// Reads the first page, or the page at `cursor`.
     ///
     /// # Errors
-    /// 410 `cursor_expired` once the revision of the first page is compacted; see [`Error`].
+    /// `cursor_expired` if the first page's revision has been compacted. See [`Error`] for other failures.
     pub async fn page(&self, cursor: Option<&str>) -> Result<KvList, Error> {
         self.client.ask(self.call.clone().query_some("cursor", cursor)).await
     }
 
-    /// All pages together, all at the revision of the first.
+    /// Reads and merges all pages, at the revision of the first.
     ///
     /// # Errors
     /// As [`List::page`].
@@ -81,7 +82,7 @@ impl List {
         Ok(list)
     }
 
-    /// All pages one by one, all at the revision of the first. Ends after the first error.
+    /// Returns a stream of all pages, read at the revision of the first. It ends after the first error.
     pub fn pages(self) -> impl Stream<Item = Result<KvList, Error>> + Send {
         stream::unfold(Some((self, None::<String>)), |state| async move {
             let (list, cursor) = state?;
@@ -95,17 +96,17 @@ impl List {
         })
     }
 
-    /// Number of keys and the revision it was counted at.
+    /// Returns the number of keys and the revision at which they were counted.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn count(self) -> Result<(u64, u64), Error> {
         let list: KvList = self.client.ask(self.call.flag("count_only", true)).await?;
-        let count = list.count.ok_or_else(|| Error::Protocol("a count without a count".to_owned()))?;
+        let count = list.count.ok_or_else(|| Error::Protocol("the field count is missing".to_owned()))?;
         Ok((count, list.revision))
     }
 
-    /// All pages together: keys and folders.
+    /// Reads all pages, and returns the keys and the common prefixes.
     ///
     /// # Errors
     /// As [`List::page`].
@@ -115,7 +116,7 @@ impl List {
     }
 }
 
-/// The kept versions of one key, deletes included; await it. The newest last.
+/// A request for the retained versions of one key, including deletes, newest last. It is sent when awaited.
 #[derive(Debug)]
 #[must_use = "a history is read when it is awaited"]
 pub struct History {
@@ -125,14 +126,14 @@ pub struct History {
 }
 
 impl History {
-    /// Versions asked for at once; each may be a megabyte.
+    /// The number of versions per request. Each may be up to a megabyte.
     const PAGE: u64 = 100;
 
     pub(crate) fn new(client: Coracle, key: &[u8]) -> Self {
         Self { client, call: Call::get("/v1/kv").query("key", key).flag("history", true), limit: u64::MAX }
     }
 
-    /// At most so many versions, the newest; otherwise all.
+    /// Returns only the newest `limit` versions. By default all are returned.
     pub fn limit(mut self, limit: u64) -> Self {
         self.limit = limit;
         self

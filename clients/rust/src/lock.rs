@@ -1,4 +1,4 @@
-//! Locks: waiting in line for one, as for permits and leadership; and calls about the locks of others.
+//! Acquires locks, semaphore permits and leadership through their wait queues, and manages locks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,10 +17,10 @@ use crate::session::all_pages;
 use crate::ticket::{Name, Ticket};
 use crate::{ClaimGuard, Coracle, Error, Session, WatchBuilder};
 
-/// Longest single request of a wait: a node that died silently costs no more than this, and no place in line.
+/// The longest single long poll. It bounds the time lost to a node that fails silently. The waiter keeps its position.
 pub(crate) const STEP: Duration = Duration::from_secs(10);
 
-/// What can be claimed, by the words of its endpoints.
+/// A resource type that can be claimed, with the path segments of its routes.
 #[derive(Debug)]
 pub(crate) struct Family {
     pub name: &'static str,
@@ -30,7 +30,7 @@ pub(crate) struct Family {
 
 pub(crate) static LOCKS: Family = Family { name: "locks", take: "acquire", give: "release" };
 
-/// One object that is claimed.
+/// The object of a claim, such as one lock.
 #[derive(Debug, Clone)]
 pub(crate) struct Claim {
     pub family: &'static Family,
@@ -42,39 +42,40 @@ impl Claim {
         Self { family, name: name.into() }
     }
 
-    /// Where `verb` is done with it; where it is shown, if the verb is empty.
+    /// Returns the path of the operation `verb`, or of the object itself if `verb` is empty.
     pub fn path(&self, verb: &str) -> String {
         let slash = if verb.is_empty() { "" } else { "/" };
         format!("/v1/{}/{}{slash}{verb}", self.family.name, escape(self.name.as_bytes()))
     }
 
-    /// Gives it back.
+    /// Returns the call that releases the claim of `session`.
     pub fn release(&self, session: SessionId) -> Call {
         Call::change(Method::POST, self.path(self.family.give)).query("session", session.to_string())
     }
 }
 
 impl std::fmt::Display for Claim {
-    /// `locks/deploy`
+    /// Formats the object as `type/name`, such as `locks/deploy`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}", self.family.name, self.name)
     }
 }
 
-/// What all grants have.
+/// The fields that all grant responses have in common.
 #[derive(serde::Deserialize)]
 struct Granted {
     token: u64,
     #[serde(default)]
     mode: Mode,
-    /// At which it was told.
+    /// The revision of the response.
     #[serde(skip)]
     revision: Option<u64>,
 }
 
 type OnWaiting = Arc<dyn Fn(&Waiting) + Send + Sync>;
 
-/// A lock, permits or leadership to be acquired. Without a session it opens one of its own and closes it with the release.
+/// A builder for acquiring a lock, permits or leadership. If no session is given, it opens a dedicated one, which is
+/// closed on release.
 #[derive(Clone)]
 #[must_use = "nothing is claimed before acquire()"]
 pub struct Acquire {
@@ -82,7 +83,7 @@ pub struct Acquire {
     claim: Claim,
     session: Option<Session>,
     ttl: Option<Duration>,
-    /// What is asked for beside the place: the mode, the permits, the priority.
+    /// Additional query parameters, such as the mode, permits or priority.
     asked: Vec<(&'static str, String)>,
     value: Option<Value>,
     owner: Option<String>,
@@ -105,40 +106,40 @@ impl Acquire {
         }
     }
 
-    /// Hold it with this session. A session holds a lock once: acquiring again answers the same hold, which
-    /// ends with the last of its guards.
+    /// Attaches the claim to `session`. A session holds a lock only once: acquiring it again returns the same hold,
+    /// which ends when its last guard is released.
     pub fn session(mut self, session: &Session) -> Self {
         self.session = Some(session.clone());
         self
     }
 
-    /// Time to live of the claim's own session, if none is given; the server's default is 15 s.
+    /// Sets the TTL of the dedicated session that is opened if none is given. The server's default is 15 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// Of a lock: together with other readers.
+    /// Acquires a lock in shared mode, together with other readers.
     pub fn shared(self) -> Self {
         self.ask("mode", Mode::Shared.as_str().to_owned())
     }
 
-    /// Of a semaphore: so many permits, all or none; 1 unless said.
+    /// Sets the number of semaphore permits, which are granted all at once. The default is 1.
     pub fn permits(self, permits: u64) -> Self {
         self.ask("permits", permits.to_string())
     }
 
-    /// Of a semaphore: its limit, which makes it if it is not there.
+    /// Sets the semaphore's limit. The semaphore is created with it if it does not exist.
     pub fn limit(self, limit: u64) -> Self {
         self.ask("limit", limit.to_string())
     }
 
-    /// Of an election: higher is elected first.
+    /// Sets the priority in an election. Candidates with a higher priority are elected first.
     pub fn priority(self, priority: u8) -> Self {
         self.ask("priority", priority.to_string())
     }
 
-    /// Of a lock or permits: what they are for, seen where the line is read.
+    /// Sets a free-form description of a lock or semaphore claim, visible to clients that inspect the object.
     pub fn note(self, note: impl Into<String>) -> Self {
         self.ask("note", note.into())
     }
@@ -154,29 +155,29 @@ impl Acquire {
         self
     }
 
-    /// Who, for people and for the list of blockers.
+    /// Sets a human-readable name for this client, shown among the holders, waiters and blockers.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.owner = Some(owner.into());
         self
     }
 
-    /// How long to wait in line. Zero, the default, tries once. [`Duration::MAX`] waits without end.
+    /// Sets how long to wait in the wait queue. Zero, the default, tries once. [`Duration::MAX`] waits indefinitely.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
     }
 
-    /// Called with the place in line, now and then while waiting.
+    /// Sets a callback that periodically receives the position in the wait queue.
     pub fn on_waiting(mut self, tell: impl Fn(&Waiting) + Send + Sync + 'static) -> Self {
         self.on_waiting = Some(Arc::new(tell));
         self
     }
 
-    /// Acquire it. Dropping the future gives up this claim, also if it was granted in that moment.
+    /// Acquires the claim. Dropping the future withdraws the claim, even if it has just been granted.
     ///
     /// # Errors
-    /// `lock_held` and the like without a wait, [`Error::NotAcquired`] after one, [`Error::SessionLost`] if the session ends
-    /// first; see [`Error`].
+    /// If the object is unavailable, an error such as `lock_held` without a wait, and [`Error::NotAcquired`] after one.
+    /// [`Error::SessionLost`] if the session ends first. See [`Error`] for other failures.
     pub async fn acquire(self) -> Result<ClaimGuard, Error> {
         let (rotation, mut waiting_since) = (&self.client.transport.rotation, None);
         loop {
@@ -232,8 +233,8 @@ impl Acquire {
         open.name(name).open().await
     }
 
-    /// Ask step by step until granted or out of time. The place belongs to the session, so each step may go
-    /// to another node, and a repeated step is answered with the hold it already got.
+    /// Long-polls until the claim is granted or the wait ends. The position belongs to the session, so each poll may go
+    /// to a different node, and a repeated poll returns the hold that was already granted.
     async fn wait_in_line(
         &self,
         ticket: &mut Ticket,
@@ -281,40 +282,41 @@ impl std::fmt::Debug for Acquire {
     }
 }
 
-/// Calls about locks of anybody. All of them: see [`Error`] for what can go wrong.
+/// The API to inspect and manage any client's locks. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Locks {
     client: Coracle,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once, on the type")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Locks {
     pub(crate) fn new(client: Coracle) -> Self {
         Self { client }
     }
 
-    /// All locks that somebody holds or waits for, or that are configured.
+    /// Lists all locks that are held, waited for or configured.
     pub async fn list(&self) -> Result<Vec<Lock>, Error> {
         self.list_prefix("").await
     }
 
-    /// Those whose names begin so, for which a rule on these names is enough.
+    /// Like [`Self::list`], for names that start with `prefix`. It requires permission only on those names.
     pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<Lock>, Error> {
         let prefix = Some(prefix).filter(|it| !it.is_empty());
         all_pages(&self.client, &Call::get("/v1/locks").query_some("prefix", prefix)).await
     }
 
-    /// Holders, then waiters in the order they will be granted.
+    /// Returns a lock's holders, and its waiters in the order in which they will be granted.
     pub async fn show(&self, name: &str) -> Result<Lock, Error> {
         self.client.ask(Call::get(lock_path(name))).await
     }
 
-    /// End every hold; the line moves up. The broken tokens are dead at once.
+    /// Forcibly ends all holds, and grants the lock to the next waiters. The old fencing tokens become invalid
+    /// immediately.
     pub async fn break_holds(&self, name: &str, reason: &str) -> Result<Broken, Error> {
         self.client.ask(Call::change(Method::DELETE, lock_path(name)).query("reason", reason)).await
     }
 
-    /// Hand the hold of one session to another, ahead of the line.
+    /// Transfers a hold from one session to another, bypassing the wait queue.
     pub async fn transfer(&self, name: &str, from: SessionId, to: SessionId) -> Result<Renewed, Error> {
         let call = Call::change(Method::POST, lock_path(name) + "/transfer")
             .query("session", from.to_string())
@@ -322,7 +324,7 @@ impl Locks {
         self.client.ask(call).await
     }
 
-    /// End the hold of a session, or its place in line.
+    /// Releases a session's hold, or removes it from the wait queue.
     pub async fn release(&self, name: &str, session: SessionId) -> Result<Released, Error> {
         self.client.ask(Claim::on(&LOCKS, name).release(session)).await
     }
@@ -331,8 +333,8 @@ impl Locks {
         self.client.ask(Call::change(Method::PUT, lock_path(name)).json(config)?).await
     }
 
-    /// Several locks at once: all or none, in one entry, for a session that is kept alive by its owner. Dropping the
-    /// future gives them up.
+    /// Acquires several locks atomically: all or none. The caller must keep `session` alive. Dropping the future
+    /// withdraws the claims.
     pub async fn acquire_all(
         &self,
         session: SessionId,
@@ -354,7 +356,7 @@ impl Locks {
         result
     }
 
-    /// Follow one lock.
+    /// Watches one lock.
     pub fn watch(&self, name: &str) -> WatchBuilder<Lock> {
         WatchBuilder::new(self.client.clone(), Call::get(lock_path(name)))
     }

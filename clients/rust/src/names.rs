@@ -1,7 +1,7 @@
-//! Names of nodes, looked up beside the attempts that need them.
+//! A DNS resolver whose lookups run independently of the connection attempts that need them.
 //!
-//! With a silent name server a look-up takes longer than an attempt has time to connect. It goes on all the same, and
-//! the next attempt gets its answer. While it lasts, what was found before is used.
+//! If a name server does not respond, a lookup outlasts the connect timeout. It continues anyway, and the next attempt
+//! uses its result. While a lookup is running, the previous addresses are used.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,17 +13,17 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long a name that was found before is waited for.
+/// How long to wait for a new lookup before using the cached addresses.
 const HEAD_START: Duration = Duration::from_millis(200);
 
-/// All names that a client has met.
+/// Resolves and caches all host names that a client has used.
 #[derive(Default)]
 pub(crate) struct Names(Mutex<BTreeMap<String, Arc<watch::Sender<Host>>>>);
 
 #[derive(Default)]
 struct Host {
     running: bool,
-    /// What the name stood for last.
+    /// The addresses from the last successful lookup.
     found: Vec<SocketAddr>,
     failure: Option<String>,
 }
@@ -53,7 +53,7 @@ async fn look_up(name: &str, host: &Arc<watch::Sender<Host>>) -> io::Result<Addr
     }
 }
 
-/// Unless it is being looked up. In a thread of its own: no end of the runtime waits for it.
+/// Starts a lookup unless one is running. It uses its own thread, so that runtime shutdown does not wait for it.
 fn begin(name: String, host: &Arc<watch::Sender<Host>>) {
     let mut began = false;
     host.send_if_modified(|host| {
@@ -87,13 +87,13 @@ mod tests {
     #[tokio::test]
     async fn a_look_up_serves_whoever_asks_while_it_lasts_and_after() {
         let host = Arc::<watch::Sender<Host>>::default();
-        // It began for an attempt that has given up, and the name server is silent.
+        // An abandoned attempt started this lookup, and the name server has not responded.
         host.send_modify(|host| host.running = true);
         let address = "127.0.0.1:0".parse().unwrap();
         let answer = async { host.send_modify(|host| host.found = vec![address]) };
         let (found, ()) = tokio::join!(look_up("name.invalid", &host), answer);
         assert_eq!(found.unwrap().collect::<Vec<_>>(), [address]);
-        // The next one never ends.
+        // The next lookup never finishes.
         let found = look_up("name.invalid", &host).await.unwrap();
         assert_eq!(found.collect::<Vec<_>>(), [address]);
     }

@@ -1,4 +1,4 @@
-//! Queues: send, receive, settle; and what an operator does with them.
+//! Queues: sending, receiving and acknowledging messages, and queue administration.
 
 mod job;
 
@@ -21,14 +21,14 @@ use crate::{Coracle, Error, Fence, WatchBuilder};
 
 pub use job::Job;
 
-/// One queue by its name. It exists as soon as somebody sends to it.
+/// A handle to one queue. The first send creates the queue. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Queue {
     client: Coracle,
     name: String,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once: see Error")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Queue {
     pub(crate) fn new(client: Coracle, name: String) -> Self {
         Self { client, name }
@@ -39,7 +39,7 @@ impl Queue {
         &self.name
     }
 
-    /// A message to be sent; await it. The answer means that it is committed.
+    /// Prepares to send a message. Await the result to send it. A successful response means that it is committed.
     pub fn send(&self, value: impl Into<Value>) -> SendMessage {
         SendMessage {
             queue: self.clone(),
@@ -50,28 +50,29 @@ impl Queue {
         }
     }
 
-    /// Several messages: all of them or none, one behind the other.
+    /// Sends several messages atomically and consecutively.
     pub async fn send_all(&self, items: Vec<Send>) -> Result<SentMany, Error> {
         let call = self.change("/messages").flag("batch", true).json(&SendMany { items })?;
         self.client.ask(call).await
     }
 
-    /// Receive messages; each renews its visibility until it is settled.
+    /// Prepares to receive messages. Each resulting [`Job`] renews its visibility timeout until it is finished or
+    /// dropped.
     pub fn receive(&self) -> Receive<Self> {
         Receive::new(self.clone())
     }
 
-    /// Acknowledge deliveries by their receipts; for each whether it was current.
+    /// Acknowledges deliveries by their receipts. The response shows for each receipt whether it was still valid.
     pub async fn ack(&self, receipts: Vec<String>) -> Result<SettledMany, Error> {
         self.inbox().ack(receipts).await
     }
 
-    /// Give deliveries back.
+    /// Returns deliveries to the queue for redelivery.
     pub async fn nack(&self, receipts: Vec<String>, nack: &Nack) -> Result<SettledMany, Error> {
         self.inbox().nack(receipts, nack).await
     }
 
-    /// Begin the visibility of deliveries anew.
+    /// Restarts the visibility timeout of deliveries.
     pub async fn renew(
         &self,
         receipts: Vec<String>,
@@ -80,7 +81,7 @@ impl Queue {
         self.inbox().renew(receipts, visibility).await
     }
 
-    /// How the queue is configured and stands.
+    /// Returns the queue's configuration and status.
     pub async fn show(&self) -> Result<QueueView, Error> {
         self.client.ask(Call::get(self.path(""))).await
     }
@@ -89,21 +90,21 @@ impl Queue {
         self.client.ask(Call::change(Method::PUT, self.path("")).json(config)?).await
     }
 
-    /// Forget the configuration and all messages.
+    /// Deletes the queue's configuration and all its messages.
     pub async fn delete(&self) -> Result<Deleted, Error> {
         self.client.ask(Call::change(Method::DELETE, self.path(""))).await
     }
 
-    /// Messages in the order of their delivery, without an effect on them; of one state, or all.
+    /// Lists the messages in delivery order, optionally only those in `state`, without receiving them.
     pub async fn messages(&self, state: Option<MessageState>) -> Result<Vec<Message>, Error> {
         all_pages(&self.client, &Call::get(self.path("/messages")).query_some("state", state.map(word))).await
     }
 
-    /// The first messages, at most `limit`.
+    /// Like [`Self::messages`], but returns at most the first `limit` messages.
     pub async fn peek(&self, state: Option<MessageState>, limit: u64) -> Result<Vec<Message>, Error> {
         let call = Call::get(self.path("/messages")).query_some("state", state.map(word));
         let (mut messages, mut cursor) = (Vec::new(), None);
-        // A page of large messages ends before the limit.
+        // A page of large messages can end before `limit` is reached.
         loop {
             let missing = limit.saturating_sub(messages.len() as u64);
             let call = call.clone().query("limit", missing.to_string()).query_some("cursor", cursor);
@@ -120,44 +121,46 @@ impl Queue {
         self.client.ask(Call::get(self.message_path(id))).await
     }
 
-    /// Take one message out, whatever its state.
+    /// Deletes one message, in any state.
     pub async fn remove(&self, id: &str) -> Result<Deleted, Error> {
         self.client.ask(Call::change(Method::DELETE, self.message_path(id))).await
     }
 
-    /// Remove all messages that are not in flight.
+    /// Deletes all messages that are not in flight.
     pub async fn purge(&self) -> Result<Count, Error> {
         self.client.ask(self.change("/purge")).await
     }
 
-    /// Bring dead letters back to the queues they died in, or to this one.
+    /// Moves dead letters back to their original queues, or to the queue `to`.
     pub async fn redrive(&self, to: Option<&str>) -> Result<Count, Error> {
         self.client.ask(self.change("/redrive").query_some("to", to)).await
     }
 
-    /// Deliver nothing until [`Queue::open`].
+    /// Pauses delivery until [`Queue::open`] is called.
+    #[doc(alias = "pause")]
     pub async fn close(&self) -> Result<Controlled, Error> {
         self.client.ask(self.change("/close")).await
     }
 
-    /// Go on after [`Queue::close`]; release the generation of a barrier queue that fills.
+    /// Resumes delivery after [`Queue::close`]. For a barrier queue, releases the generation that is collecting items.
+    #[doc(alias = "resume")]
     pub async fn open(&self) -> Result<Controlled, Error> {
         self.open_with(None).await
     }
 
-    /// The same, with proof of the claim that the guard of a barrier queue asks for.
+    /// Like [`Self::open`], with the fence of the claim that a barrier queue's `guard` requires.
     pub async fn open_with(&self, fence: Option<&Fence>) -> Result<Controlled, Error> {
         let fences = fence.cloned().into_iter().collect::<Vec<_>>();
         self.client.ask(self.change("/open").fences(&fences)).await
     }
 
-    /// Give a barrier queue the signal of that name.
+    /// Sends the named signal to a barrier queue.
     pub async fn signal(&self, signal: &str, fence: Option<&Fence>) -> Result<Controlled, Error> {
         let fences = fence.cloned().into_iter().collect::<Vec<_>>();
         self.client.ask(self.change("/open").query("signal", signal).fences(&fences)).await
     }
 
-    /// Break the generation of a barrier queue that fills; its items as configured, or as said here.
+    /// Breaks the generation that a barrier queue is collecting. `items` overrides the configured `on_break`.
     pub async fn break_generation(&self, reason: &str, items: Option<OnBreak>) -> Result<Controlled, Error> {
         let items = items.map(|items| match items {
             OnBreak::CarryOver => "carry_over",
@@ -167,13 +170,13 @@ impl Queue {
         self.client.ask(self.change("/break").query("reason", reason).query_some("items", items)).await
     }
 
-    /// Follow the messages, or which of them come to be in a state and which leave it.
+    /// Watches the messages. With `state`, reports those that enter or leave that state.
     pub fn watch_messages(&self, state: Option<MessageState>) -> WatchBuilder<Message> {
         let call = Call::get(self.path("/messages")).query_some("state", state.map(word));
         WatchBuilder::new(self.client.clone(), call)
     }
 
-    /// Follow the queue.
+    /// Watches the queue.
     pub fn watch(&self) -> WatchBuilder<QueueView> {
         WatchBuilder::new(self.client.clone(), Call::get(self.path("")))
     }
@@ -219,7 +222,7 @@ impl IntoFuture for Receive<Queue> {
     }
 }
 
-/// A message on its way; await it.
+/// A request to send a message. It is sent when awaited.
 #[derive(Debug)]
 #[must_use = "a message is sent when it is awaited"]
 pub struct SendMessage {
@@ -231,61 +234,61 @@ pub struct SendMessage {
 }
 
 impl SendMessage {
-    /// At most one message of a group is in flight.
+    /// Sets the message group. At most one message of a group is in flight at a time.
     pub fn group(mut self, group: impl Into<String>) -> Self {
         self.send.group = Some(group.into());
         self
     }
 
-    /// 0 to 9, the highest first; in queues of kind priority.
+    /// Sets the priority in a queue of kind `priority`: 0 to 9, highest first.
     pub fn priority(mut self, priority: u8) -> Self {
         self.send.priority = Some(priority);
         self
     }
 
-    /// Not delivered before.
+    /// Delays the first delivery.
     pub fn delay(mut self, delay: Duration) -> Self {
         self.send.delay = Some(delay.into());
         self
     }
 
-    /// Not delivered later than this.
+    /// Sets the time after which the message expires and is no longer delivered.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.send.ttl = Some(ttl.into());
         self
     }
 
-    /// Within the queue's window the same id is the same message.
+    /// Sets a deduplication ID. Within the queue's `dedup_window`, sends with the same ID count as one message.
     pub fn dedup_id(mut self, id: impl Into<String>) -> Self {
         self.send.dedup_id = Some(id.into());
         self
     }
 
-    /// The name of an item of a barrier queue: once a generation.
+    /// Sets the ID of a barrier queue item. Each ID counts once per generation.
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.send.id = Some(id.into());
         self
     }
 
-    /// The item of a barrier queue withdraws if this session ends before the release.
+    /// Attaches a barrier queue item to `session`. The item is withdrawn if the session ends before the release.
     pub fn session(mut self, session: SessionId) -> Self {
         self.session = Some(session);
         self
     }
 
-    /// Wait for the release of the generation: the answer has the ordinal.
+    /// Waits up to `wait` for the item's generation to be released. The response then has the item's ordinal.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = Some(wait);
         self
     }
 
-    /// Something that travels with the message.
+    /// Adds an application-defined message header.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.send.headers.insert(name.into(), value.into());
         self
     }
 
-    /// Send only while this claim is current.
+    /// Sends the message only if the claim is still held.
     pub fn fence(mut self, fence: Fence) -> Self {
         self.fences.push(fence);
         self

@@ -1,9 +1,9 @@
-//! A registration that keeps itself: renewed in time, made again after a loss.
+//! Keeps a service instance registered: renews it, and registers it again after a loss.
 //!
-//! Unlike ownership, being registered hurts nobody: so what was lost (a partition, a restore, a node that was down for too
-//! long) is registered again as soon as a node answers. It ends for good only where somebody wants that: it is
-//! deregistered or drained, or somebody else registers the same id, who is then our successor. Rejected credentials end it
-//! only if they cannot be replaced: see [`Instance::give_up_after`].
+//! Unlike a lock, a registration excludes no other client. One that is lost to a partition, restore or outage is
+//! therefore recreated as soon as a node responds. It ends permanently only on purpose: when it is deregistered or
+//! drained, or when a successor registers the same ID. Rejected credentials end it only if they cannot be replaced (see
+//! [`Instance::give_up_after`]).
 
 mod instance;
 
@@ -28,37 +28,40 @@ use crate::{Coracle, Error, LossReason};
 
 pub use instance::Instance;
 
-/// How a registration stands.
+/// The state of a registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegistrationState {
+    /// The instance is registered, and renewals are succeeding.
     Registered,
-    /// Somebody wants it to go: it is picked no more, and will be removed.
+    /// The instance has been asked to shut down. It is no longer picked, and will be removed.
     Draining,
-    /// The last renewal failed; it counts until its ttl is over, and is made again after that.
+    /// The last renewal failed. The registration stays valid until its TTL expires, and is recreated after that.
     Suspended,
-    /// Over, for good.
+    /// The registration has ended permanently.
     Ended(RegistrationEnd),
 }
 
 /// Why a registration ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegistrationEnd {
-    /// By ourselves, or by an operator.
+    /// This client or an operator deregistered the instance.
     Deregistered,
-    /// It was drained.
+    /// The instance was drained.
     Drained,
-    /// Somebody else has registered this id.
+    /// Another client registered the same ID.
     Replaced,
-    /// We may not renew it any more: it ends with its ttl.
+    /// Renewals are rejected with 401 or 403, so the registration expires with its TTL.
+    #[doc(alias = "Rejected")]
     Refused(LossReason),
 }
 
-/// A registered instance. Dropping it deregisters, best effort; [`Registration::deregister`] is sure.
+/// A registered instance that is renewed in the background. Dropping it deregisters the instance on a best-effort
+/// basis. Use [`Registration::deregister`] to wait for confirmation.
 #[derive(Debug)]
 pub struct Registration {
     shared: Arc<Shared>,
     keeper: JoinHandle<()>,
-    /// Where the keeper runs.
+    /// The runtime of the keep-alive task.
     runtime: Handle,
 }
 
@@ -68,7 +71,7 @@ struct Shared {
     service: String,
     id: String,
     ttl: Duration,
-    /// What to say when it is registered (again), with what it said since.
+    /// The body with which to register again, including later updates.
     said: Mutex<Said>,
     news: Mutex<News>,
     told: Notify,
@@ -77,7 +80,7 @@ struct Shared {
     refusal: Mutex<Option<LossReason>>,
 }
 
-/// What was not sent yet.
+/// Updates that have not been sent yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct News {
     status: Option<Status>,
@@ -85,7 +88,7 @@ struct News {
     load: Option<Ratio>,
 }
 
-/// An instance to be registered.
+/// A request to register an instance.
 pub(crate) struct Register {
     client: Coracle,
     service: String,
@@ -124,7 +127,7 @@ impl Registration {
         &self.shared.id
     }
 
-    /// Revision of the latest registration.
+    /// Returns the revision of the latest registration.
     #[must_use]
     pub fn generation(&self) -> u64 {
         *lock(&self.shared.generation)
@@ -137,11 +140,12 @@ impl Registration {
 
     /// The reason if the registration is suspended or has ended because its requests are rejected with 401 or 403.
     #[must_use]
+    #[doc(alias = "rejection")]
     pub fn refusal(&self) -> Option<LossReason> {
         *lock(&self.shared.refusal)
     }
 
-    /// Every state from the present one on; ends after [`RegistrationState::Ended`].
+    /// Returns a stream of the current state and later changes. It ends after [`RegistrationState::Ended`].
     pub fn states(&self) -> impl Stream<Item = RegistrationState> + Send + use<> {
         let mut receiver = self.shared.state.subscribe();
         receiver.mark_changed();
@@ -155,7 +159,7 @@ impl Registration {
         })
     }
 
-    /// Wait until it is over for good.
+    /// Waits until the registration ends permanently.
     pub async fn ended(&self) -> RegistrationEnd {
         let mut receiver = self.shared.state.subscribe();
         let ended = receiver.wait_for(|state| matches!(state, RegistrationState::Ended(_))).await;
@@ -165,32 +169,32 @@ impl Registration {
         }
     }
 
-    /// Tell how it does; sent at once, with a renewal.
+    /// Sets the instance's health status. It triggers an immediate renewal.
     pub fn set_status(&self, status: Status) {
         lock(&self.shared.said).status = Some(status);
         lock(&self.shared.news).status = Some(status);
         self.shared.told.notify_one();
     }
 
-    /// Change its share of the traffic, 0 to 1000.
+    /// Sets the instance's relative share of traffic, 0 to 1000.
     pub fn set_weight(&self, weight: u16) {
         lock(&self.shared.said).weight = Some(weight);
         lock(&self.shared.news).weight = Some(weight);
         self.shared.told.notify_one();
     }
 
-    /// Tell how busy it is, 0 to 1; sent with the next renewal, so that it costs no request of its own.
+    /// Reports the instance's load, 0 to 1. It is sent with the next renewal, without an extra request.
     pub fn set_load(&self, load: f64) {
         lock(&self.shared.news).load = Ratio::from_f64(load.clamp(0.0, 1.0));
     }
 
-    /// Take it out of the service, and be sure of it. A successor of the same id is left alone.
+    /// Deregisters the instance and waits for confirmation. A successor with the same ID is not affected.
     ///
     /// # Errors
-    /// See [`Error`]. One that is gone already is no error.
+    /// See [`Error`]. Deregistering an instance that is already gone is not an error.
     pub async fn deregister(mut self) -> Result<(), Error> {
         self.keeper.abort();
-        // The keeper may be registering again just now. Once it has stopped, that is either known here or being undone.
+        // The task may be registering again. Once it has stopped, that registration is either recorded or being undone.
         let _ = (&mut self.keeper).await;
         wait_for_earlier(&self.shared.client, &Call::get(self.shared.path())).await;
         match self.end().run().await {
@@ -199,7 +203,7 @@ impl Registration {
         }
     }
 
-    /// End it here; the errand ends it in the cluster.
+    /// Ends the registration locally, and returns the task that removes it from the cluster.
     fn end(&self) -> Errand {
         self.keeper.abort();
         self.shared.end(RegistrationEnd::Deregistered);
@@ -220,12 +224,12 @@ impl Shared {
         instance_path(&self.service, &self.id)
     }
 
-    /// Register it; when the first renewal is due.
+    /// Registers the instance, and returns when the first renewal is due.
     async fn register(self: &Arc<Self>) -> Result<Moment, Error> {
         let said = lock(&self.said).clone();
         let call = Call::change(Method::PUT, self.path()).json(&said)?;
         let call = call.query("ttl", Span::from(self.ttl).to_string());
-        // One that was given up must not come later and replace this one.
+        // A cancelled earlier registration must not arrive later and replace this one.
         wait_for_earlier(&self.client, &call).await;
         let shared = Arc::clone(self);
         let remove = move |answer: &Answer| {
@@ -247,7 +251,7 @@ impl Shared {
 
     fn renew_call(&self, news: News) -> Call {
         let generation = *lock(&self.generation);
-        // A renewal that is repeated says the same: it needs no key, and a fresh one each time would fill the memory of keys.
+        // Renewals are idempotent. A new idempotency key for each would fill the server's store of results.
         Call::new(Method::POST, self.path() + "/renew")
             .query("generation", generation.to_string())
             .query_some("status", news.status.map(Status::as_str))
@@ -278,7 +282,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Renew every third of the ttl, register again what is lost, until it is over for good.
+/// Renews every third of the TTL and registers again after a loss, until the registration ends permanently.
 async fn keep(shared: Arc<Shared>, mut due: Moment, mut rejections: Rejections) {
     let third = shared.ttl / 3;
     let mut backoff = Backoff::default();
@@ -289,7 +293,7 @@ async fn keep(shared: Arc<Shared>, mut due: Moment, mut rejections: Rejections) 
         let news = *lock(&shared.news);
         let timeout = transport.attempt_timeout.min(third);
         let sent = Moment::now();
-        // The attempt ends by its own timer, unless the machine sleeps meanwhile.
+        // The attempt has its own timeout. This one matters only if the machine is suspended meanwhile.
         let renewal = clock::before(sent + timeout + TICK, renew(&shared, news, timeout)).await;
         let is_draining = *shared.state.borrow() == RegistrationState::Draining;
         let renewal = match renewal.unwrap_or(Err(FAILED)) {
@@ -345,11 +349,11 @@ async fn keep(shared: Arc<Shared>, mut due: Moment, mut rejections: Rejections) 
 }
 
 enum Renewal {
-    /// With 401 or 403.
+    /// Rejected with 401 or 403.
     Refused(LossReason),
-    /// Not there, or not alive, and nobody wanted that.
+    /// The instance is missing or expired, but was not removed on purpose.
     Gone,
-    /// Somebody wanted it to go.
+    /// The instance was removed or replaced on purpose.
     Ended(RegistrationEnd),
     Failed {
         pause: Duration,
@@ -373,7 +377,7 @@ async fn renew(shared: &Shared, news: News, timeout: Duration) -> Result<Instanc
         Code::InstanceNotFound => match problem.extra.get("ended").and_then(|ended| ended.as_str()) {
             Some("drained") => Renewal::Ended(RegistrationEnd::Drained),
             Some("deregistered") => Renewal::Ended(RegistrationEnd::Deregistered),
-            // The server remembers no more than that it is not there.
+            // The server no longer knows why the instance is gone.
             _ if *shared.state.borrow() == RegistrationState::Draining => {
                 Renewal::Ended(RegistrationEnd::Drained)
             }

@@ -1,4 +1,4 @@
-//! Services: who can be called, and whom to call next.
+//! Service discovery: registering, listing, picking and watching instances.
 
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
@@ -17,26 +17,26 @@ use crate::registration::{Register, Registration};
 use crate::session::all_pages;
 use crate::{Coracle, Error, Update, WatchBuilder};
 
-/// One service. All calls: see [`Error`] for what can go wrong.
+/// A handle to one service. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Service {
     client: Coracle,
     name: String,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once, on the type")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Service {
     pub(crate) fn new(client: Coracle, name: String) -> Self {
         Self { client, name }
     }
 
-    /// Register an instance and keep it registered: it is renewed in the background, and registered again after a loss.
-    /// [`crate::Instance::new`] says what it is.
+    /// Registers an instance, described with [`crate::Instance::new`]. It is renewed in the background, and registered
+    /// again after a loss.
     pub async fn register(&self, instance: crate::Instance) -> Result<Registration, Error> {
         Register::new(self.client.clone(), self.name.clone(), instance).send().await
     }
 
-    /// Say what an instance is, once: without a ttl it stays until it is deregistered.
+    /// Registers an instance once, without renewing it. Without a `ttl`, it stays until it is deregistered.
     pub async fn put(&self, id: &str, said: &Said, ttl: Option<Duration>) -> Result<Instance, Error> {
         let call = Call::change(Method::PUT, instance_path(&self.name, id)).json(said)?;
         let call = match ttl {
@@ -46,28 +46,28 @@ impl Service {
         self.client.ask(call).await
     }
 
-    /// An instance to call: `c.service("web").pick().await?`.
+    /// Picks an instance to call: `c.service("web").pick().await?`.
     pub fn pick(&self) -> Pick {
         Pick { client: self.client.clone(), call: Call::get(service_path(&self.name) + "/pick") }
     }
 
-    /// Tell how a call of an instance went: errors in a row eject it, for all callers.
+    /// Reports whether a call to an instance succeeded. Consecutive errors eject the instance for all callers.
     pub async fn report(&self, id: &str, well: bool) -> Result<Instance, Error> {
         let call = Call::change(Method::POST, instance_path(&self.name, id) + "/report");
         self.client.ask(call.query("result", if well { "ok" } else { "error" })).await
     }
 
-    /// All instances, whatever their status.
+    /// Returns all instances, regardless of their status.
     pub async fn show(&self) -> Result<ServiceInstances, Error> {
         self.client.ask(Call::get(service_path(&self.name))).await
     }
 
-    /// The instances to call: healthy, or all that there are if `degraded`.
+    /// Returns the healthy instances, or all instances if the response is `degraded`.
     pub async fn healthy(&self) -> Result<ServiceInstances, Error> {
         self.client.ask(Call::get(service_path(&self.name)).flag("healthy", true)).await
     }
 
-    /// Wait until `min` instances are healthy; false if they are not in time.
+    /// Waits until at least `min` instances are healthy. Returns false on timeout.
     pub async fn wait_healthy(&self, min: u64, wait: Duration) -> Result<bool, Error> {
         let call = Call::get(service_path(&self.name)).query("min", min.to_string()).waiting(wait);
         Ok(self.client.send(call).await?.status == reqwest::StatusCode::OK)
@@ -77,7 +77,7 @@ impl Service {
         self.client.ask(Call::get(instance_path(&self.name, id))).await
     }
 
-    /// Pick it no more; remove it when the time is over.
+    /// Stops picking an instance, and removes it after `deadline`.
     pub async fn drain(&self, id: &str, deadline: Duration) -> Result<Instance, Error> {
         let call = Call::change(Method::POST, instance_path(&self.name, id) + "/drain");
         self.client.ask(call.query("deadline", Span::from(deadline).to_string())).await
@@ -87,7 +87,7 @@ impl Service {
         self.client.ask(Call::change(Method::DELETE, instance_path(&self.name, id))).await
     }
 
-    /// Say how the service is run.
+    /// Replaces the service's configuration.
     pub async fn configure(&self, config: &ServiceConfig) -> Result<ServiceView, Error> {
         self.client.ask(Call::change(Method::PUT, service_path(&self.name)).json(config)?).await
     }
@@ -99,18 +99,18 @@ impl Service {
             .await
     }
 
-    /// Back to the default settings.
+    /// Resets the configuration to the defaults.
     pub async fn reset(&self) -> Result<Deleted, Error> {
         self.client.ask(Call::change(Method::DELETE, service_path(&self.name))).await
     }
 
-    /// Follow the instances. [`Seen`] keeps count of them.
+    /// Watches the instances. Use [`Seen`] to maintain the current set from the updates.
     pub fn watch(&self) -> WatchBuilder<Instance> {
         WatchBuilder::new(self.client.clone(), Call::get(service_path(&self.name)))
     }
 }
 
-/// Services of everybody.
+/// The API to list services.
 #[derive(Debug, Clone)]
 pub struct Services {
     client: Coracle,
@@ -121,7 +121,7 @@ impl Services {
         Self { client }
     }
 
-    /// All services with their numbers of instances.
+    /// Lists all services with their instance counts.
     ///
     /// # Errors
     /// See [`Error`].
@@ -129,7 +129,7 @@ impl Services {
         self.list_prefix("").await
     }
 
-    /// Those whose names begin so, for which a rule on these names is enough.
+    /// Like [`Self::list`], for names that start with `prefix`. It requires permission only on those names.
     ///
     /// # Errors
     /// See [`Error`].
@@ -139,9 +139,9 @@ impl Services {
     }
 }
 
-/// A choice to be made; `.await` answers one instance, [`Pick::several`] more.
+/// A request to select instances. Await it for one instance, or call [`Pick::several`] for more.
 #[derive(Debug, Clone)]
-#[must_use = "a pick is made by await, or by several()"]
+#[must_use = "await the pick, or call several()"]
 pub struct Pick {
     client: Coracle,
     call: Call,
@@ -153,55 +153,56 @@ impl Pick {
         self
     }
 
+    /// Picks at random.
     pub fn random(self) -> Self {
         self.with("strategy", "random")
     }
 
-    /// In proportion to the weights.
+    /// Picks in proportion to the instances' weights.
     pub fn weighted(self) -> Self {
         self.with("strategy", "weighted")
     }
 
-    /// The less loaded of two.
+    /// Picks the less loaded of two instances.
     pub fn least(self) -> Self {
         self.with("strategy", "least")
     }
 
-    /// The same instance for the same key.
+    /// Picks the same instance for the same `key`.
     pub fn sticky(self, key: &str) -> Self {
         self.with("strategy", "sticky").with("key", key)
     }
 
-    /// From this zone, if there is one.
+    /// Prefers instances in `zone`.
     pub fn zone(self, zone: &str) -> Self {
         self.with("zone", zone)
     }
 
-    /// Only one with this tag.
+    /// Considers only instances with this tag.
     pub fn tag(self, tag: &str) -> Self {
         self.with("tag", tag)
     }
 
-    /// Not this one, which has just failed.
+    /// Excludes an instance, such as one that has just failed.
     pub fn exclude(self, id: &str) -> Self {
         self.with("exclude", id)
     }
 
-    /// What the answering node knows, without asking the leader.
+    /// Picks from the responding node's state without contacting the leader.
     pub fn stale(self) -> Self {
         self.with("consistency", "stale")
     }
 
-    /// Wait for somebody to be there.
+    /// Waits up to `wait` for an instance to become available.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.call = self.call.waiting(wait);
         self
     }
 
-    /// Up to `count` different instances.
+    /// Picks up to `count` distinct instances.
     ///
     /// # Errors
-    /// `no_healthy_instance`; see [`Error`].
+    /// `no_healthy_instance` if there is none. See [`Error`] for other failures.
     pub async fn several(self, count: u64) -> Result<Picked, Error> {
         self.client.ask(self.call.query("n", count.to_string())).await
     }
@@ -214,29 +215,34 @@ impl IntoFuture for Pick {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let picked: Picked = self.client.ask(self.call).await?;
-            picked.items.into_iter().next().ok_or_else(|| Error::Protocol("picked nobody".to_owned()))
+            picked
+                .items
+                .into_iter()
+                .next()
+                .ok_or_else(|| Error::Protocol("the pick has no instance".to_owned()))
         })
     }
 }
 
-/// The instances that a watch shows, kept up to date by its updates.
+/// The current instances of a service, maintained from the updates of a watch.
 #[derive(Debug, Clone, Default, PartialEq)]
+#[doc(alias = "instance cache")]
 pub struct Seen {
     instances: BTreeMap<String, Instance>,
-    /// Of a snapshot whose last chunk has not come.
+    /// The instances of a snapshot whose last chunk has not arrived.
     arriving: Option<BTreeMap<String, Instance>>,
 }
 
 impl Seen {
-    /// In the order of their ids.
+    /// Returns the instances, sorted by ID.
     pub fn instances(&self) -> impl Iterator<Item = &Instance> + use<'_> {
         self.instances.values()
     }
 
-    /// Take in what the watch tells; true if there is something else to be seen now.
+    /// Applies an update from the watch. Returns true if the instances changed.
     ///
     /// # Errors
-    /// [`Error::Protocol`] if an event carries no instance.
+    /// [`Error::Protocol`] if an event's value is not an instance.
     pub fn update(&mut self, update: &Update<Instance>) -> Result<bool, Error> {
         match update {
             Update::Snapshot { items, first, more, .. } => {

@@ -1,4 +1,4 @@
-//! Sessions: opening one to keep, and calls about those of others.
+//! Opens sessions, and inspects and manages the sessions of any client.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::keeper::close_call;
 use crate::transport::Answer;
 use crate::{Coracle, Error, Session, WatchBuilder};
 
-/// A session to be opened.
+/// A builder for opening a session.
 #[derive(Debug, Clone)]
 #[must_use = "a session is opened by open()"]
 pub struct OpenSession {
@@ -28,13 +28,13 @@ impl OpenSession {
         Self { client, create: SessionCreate::default() }
     }
 
-    /// How long it outlives its last renewal; the server's default is 15 s.
+    /// Sets how long the session lives after its last renewal. The server's default is 15 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.create.ttl = Some(ttl.into());
         self
     }
 
-    /// Who, for people.
+    /// Sets a human-readable name.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.create.name = Some(name.into());
         self
@@ -45,31 +45,31 @@ impl OpenSession {
         self
     }
 
-    /// What its end does to the keys that live with it.
+    /// Sets what happens to the attached keys when the session ends.
     pub fn on_expire(mut self, on_expire: OnExpire) -> Self {
         self.create.on_expire = Some(on_expire);
         self
     }
 
-    /// How long a lock stays closed after this session expired while holding it.
+    /// Sets how long a lock is unavailable after this session expires while holding it.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.create.lock_delay = Some(delay.into());
         self
     }
 
-    /// It counts as stalled if its progress ([`Session::report`]) does not move for so long.
+    /// Marks the session as stalled if its progress ([`Session::report`]) does not change for this long.
     pub fn stall_after(mut self, patience: Duration) -> Self {
         self.create.stall_after = Some(patience.into());
         self
     }
 
-    /// Open it and keep it renewed.
+    /// Opens the session and starts renewing it in the background.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn open(self) -> Result<Session, Error> {
         let answer = match open(&self.client, &self.create).await {
-            // The first answer was lost, and the session ran out before the retry. Nothing hung on it.
+            // The first response was lost, and the session expired before the retry. Nothing was attached to it.
             Err(error) if matches!(error.code(), Some(Code::SessionExpired | Code::EpochChanged)) => {
                 open(&self.client, &self.create).await
             }
@@ -81,7 +81,7 @@ impl OpenSession {
     }
 }
 
-/// Have a session made; it is closed again if the caller goes before the answer.
+/// Creates a session, and closes it again if the caller is cancelled before the response arrives.
 async fn open(client: &Coracle, create: &SessionCreate) -> Result<Answer, Error> {
     let closer = client.clone();
     let close = move |answer: &Answer| {
@@ -91,19 +91,19 @@ async fn open(client: &Coracle, create: &SessionCreate) -> Result<Answer, Error>
     send_or_undo(client, Call::change(Method::POST, "/v1/sessions").json(create)?, LINGER, close).await
 }
 
-/// Calls about sessions of anybody. All of them: see [`Error`] for what can go wrong.
+/// The API to inspect and manage any client's sessions. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Sessions {
     client: Coracle,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once, on the type")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Sessions {
     pub(crate) fn new(client: Coracle) -> Self {
         Self { client }
     }
 
-    /// All sessions.
+    /// Lists all sessions.
     pub async fn list(&self) -> Result<Vec<SessionView>, Error> {
         all_pages(&self.client, &Call::get("/v1/sessions")).await
     }
@@ -112,28 +112,29 @@ impl Sessions {
         self.client.ask(Call::get(format!("/v1/sessions/{id}"))).await
     }
 
-    /// Close a session: everything it holds is released.
+    /// Closes a session, which releases everything that it holds.
     pub async fn close(&self, id: SessionId) -> Result<SessionClosed, Error> {
         self.client.ask(close_call(id)).await
     }
 
-    /// Renew a session once.
+    /// Renews a session once.
+    #[doc(alias = "keep_alive")]
     pub async fn renew(&self, id: SessionId) -> Result<SessionRenewed, Error> {
         self.client.ask(Call::new(Method::POST, format!("/v1/sessions/{id}/renew"))).await
     }
 
-    /// Renew a session once and say how far its work has come.
+    /// Renews a session once and reports its progress.
     pub async fn report(&self, id: SessionId, progress: Progress) -> Result<SessionRenewed, Error> {
         let body = SessionRenew { progress: Some(progress), meta: None };
         self.client.ask(Call::change(Method::POST, format!("/v1/sessions/{id}/renew")).json(&body)?).await
     }
 
-    /// Create a session that nobody renews until somebody does.
+    /// Creates a session without renewing it in the background.
     pub async fn create(&self, create: &SessionCreate) -> Result<SessionCreated, Error> {
         open(&self.client, create).await?.json()
     }
 
-    /// Take over a living session and keep it renewed.
+    /// Takes over an existing session and renews it in the background.
     pub async fn attach(&self, id: SessionId) -> Result<Session, Error> {
         let ttl: Span = self.show(id).await?.ttl;
         let answer = self.client.send(Call::new(Method::POST, format!("/v1/sessions/{id}/renew"))).await?;
@@ -142,18 +143,18 @@ impl Sessions {
         Ok(Session::keep(self.client.clone(), id, ttl.as_duration(), valid_for, answer.sent))
     }
 
-    /// Follow one session, and what comes to hang on it and leaves it.
+    /// Watches one session and what is attached to it.
     pub fn watch_one(&self, id: SessionId) -> WatchBuilder<SessionView> {
         WatchBuilder::new(self.client.clone(), Call::get(format!("/v1/sessions/{id}")))
     }
 
-    /// Follow all sessions.
+    /// Watches all sessions.
     pub fn watch(&self) -> WatchBuilder<SessionView> {
         WatchBuilder::new(self.client.clone(), Call::get("/v1/sessions"))
     }
 }
 
-/// The items of all pages of a list.
+/// Fetches all pages of a list and returns their items.
 pub(crate) async fn all_pages<T: serde::de::DeserializeOwned>(
     client: &Coracle,
     call: &Call,

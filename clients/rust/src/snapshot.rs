@@ -1,4 +1,4 @@
-//! A backup on its way from a node.
+//! Downloads a backup from a node.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -13,15 +13,16 @@ use crate::call::Call;
 use crate::transport::{Failure, Misses, Route};
 use crate::{Coracle, Error};
 
-/// So long a node may take for the checkpoint that a snapshot is made from.
+/// The extra time allowed for the node to write the checkpoint from which the snapshot is made.
 const CHECKPOINT: Duration = Duration::from_mins(1);
 
-/// The bytes of a snapshot file, as a stream of pieces. One that ends with an error is no backup; after that the client goes on
-/// with another node, and a new one begins from the start. `coracle snapshot verify` checks the bytes.
+/// A snapshot file as a stream of chunks. If the stream ends with an error, the data is not a usable backup. The client
+/// then switches to another node, and a new download starts from the beginning. `coracle snapshot verify` checks the
+/// file.
 pub struct Snapshot {
-    /// The one revision that it shows.
+    /// The revision at which the snapshot was taken.
     pub revision: u64,
-    /// About how many bytes there are in it before compression.
+    /// The approximate size before compression, in bytes.
     pub raw_bytes: u64,
     pieces: BoxStream<'static, Result<Bytes, Error>>,
 }
@@ -40,7 +41,7 @@ impl Snapshot {
             };
             let mut pause = backoff.next();
             if let Failure::Problem { problem, retry_after } = &failure {
-                // The disk is that of this node alone, and so is a version that makes no snapshots.
+                // These errors are specific to one node, such as a full disk or a version without snapshots.
                 let is_own = matches!(problem.code, Code::DiskFull | Code::RouteNotFound | Code::Internal);
                 if is_own && others > 0 {
                     others -= 1;
@@ -57,7 +58,7 @@ impl Snapshot {
             if Instant::now() + pause < end {
                 tokio::time::sleep(pause).await;
             } else if others > 0 {
-                // One that hangs has taken all the time: each other one is still asked.
+                // A node that hangs has used up the deadline. Still try each of the others once.
                 others -= 1;
             } else {
                 return Err(failure.into_error(Effect::None));
@@ -74,9 +75,10 @@ impl Snapshot {
                 let what = match tokio::time::timeout(silence, response.chunk()).await {
                     Ok(Ok(piece)) => return Ok(piece.map(|piece| (piece, (client, response)))),
                     Ok(Err(_)) => {
-                        "the connection ended before the snapshot did; the node's log may say why".to_owned()
+                        "the connection closed before the snapshot was complete; check the node's log"
+                            .to_owned()
                     }
-                    Err(_) => format!("nothing came for {}", Span::from(silence)),
+                    Err(_) => format!("no snapshot data arrived for {}", Span::from(silence)),
                 };
                 let routes = &client.transport.routes;
                 routes.leave(route);

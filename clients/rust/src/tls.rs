@@ -1,4 +1,4 @@
-//! TLS as a client: which authorities to trust, which certificate to show.
+//! The client's TLS configuration: the trusted CAs and the client certificate.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use coracle_tls::{Identity, Role, TlsError, Trust};
 use rustls::ClientConfig;
 
-/// PEM files for TLS. Without a CA file the authorities of the system are trusted. The files are reloaded when a
-/// connection fails or is rejected, so they can be replaced while the client runs.
+/// PEM files for TLS. Without a CA file, the system's CAs are trusted. The files are reloaded when a connection fails
+/// or is rejected, so they can be replaced while the client runs.
 #[derive(Debug, Clone, Default)]
 pub struct TlsOptions {
-    /// Authorities that sign server certificates, or these themselves; if given, only these are trusted.
+    /// The CA certificates to trust, or the server certificates themselves. If set, nothing else is trusted.
     pub ca_file: Option<PathBuf>,
-    /// Our own certificate chain, for servers that ask for one.
+    /// The client certificate chain, for servers that require mutual TLS.
     pub cert_file: Option<PathBuf>,
-    /// The private key of our certificate, unless it is in `cert_file`.
+    /// The client certificate's private key, unless it is in `cert_file`.
     pub key_file: Option<PathBuf>,
 }
 
@@ -23,13 +23,13 @@ pub struct TlsOptions {
 pub(crate) struct Tls {
     pub(crate) config: ClientConfig,
     pub(crate) options: TlsOptions,
-    /// Of the files that `config` was built from. `None` if there is nothing to reload.
+    /// A hash of the files that `config` was built from. `None` if there is nothing to reload.
     fingerprint: Option<u64>,
 }
 
 impl Tls {
     pub(crate) fn load(options: TlsOptions, https: bool) -> Result<Self, TlsError> {
-        // Taken first: a file that changes in between is then loaded again, and not missed.
+        // Hash before loading, so that a file that changes in between is reloaded later.
         let fingerprint = if https { fingerprint(&options) } else { None };
         Ok(Self { config: config(&options, https)?, options, fingerprint })
     }
@@ -60,7 +60,7 @@ fn fingerprint(options: &TlsOptions) -> Option<u64> {
     Some(hasher.finish())
 }
 
-/// The configuration for `options`. The authorities of the system are loaded only if `https` is in use.
+/// Builds the configuration for `options`. The system's CAs are loaded only if `https` is true.
 fn config(options: &TlsOptions, https: bool) -> Result<ClientConfig, TlsError> {
     let mut trust = Trust::read(&options.ca_file, Role::Server)?;
     if https && options.ca_file.is_none() {
@@ -70,7 +70,7 @@ fn config(options: &TlsOptions, https: bool) -> Result<ClientConfig, TlsError> {
         (Some(file), key) => Some(Identity::read(file, key.as_ref().unwrap_or(file), Role::Client)?),
         (None, Some(_)) if https => {
             return Err(TlsError(
-                "a private key needs its certificate: --cert (`cert_file` in Rust)".to_owned(),
+                "a private key was given without a certificate; add --cert (`cert_file` in Rust)".to_owned(),
             ));
         }
         (None, _) => None,

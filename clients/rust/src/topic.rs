@@ -1,4 +1,4 @@
-//! Topics: publish, read, follow; and durable subscriptions.
+//! Topics: publishing, reading and streaming messages, and access to durable subscriptions.
 
 mod subscription;
 
@@ -25,14 +25,15 @@ use crate::{Coracle, Error, Fence};
 
 pub use subscription::{Consume, Delivery, Subscription};
 
-/// One topic by its name, or a pattern over topics: `*` stands for one token, `>` for the rest.
+/// A handle to one topic or topic pattern. In a pattern, `*` matches one part of a name and `>` matches the rest. All
+/// requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Topic {
     client: Coracle,
     name: String,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once: see Error")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Topic {
     pub(crate) fn new(client: Coracle, name: String) -> Self {
         Self { client, name }
@@ -43,63 +44,65 @@ impl Topic {
         &self.name
     }
 
-    /// A message to be published; await it. The answer means that it is committed.
+    /// Prepares to publish a message. Await the result to send it. A successful response means that it is committed.
     pub fn publish(&self, value: impl Into<Value>) -> Publish {
         let item = PublishItem { key: None, ttl: None, headers: BTreeMap::new(), value: value.into() };
         Publish { topic: self.clone(), item, expect_last_seq: None, fences: Vec::new() }
     }
 
-    /// A message that is JSON.
+    /// Like [`Self::publish`], with a value that is serialized as JSON.
     pub fn publish_json(&self, value: &impl Serialize) -> Result<Publish, Error> {
         let json = serde_json::to_vec(value).map_err(|error| Error::Invalid(error.to_string()))?;
         Ok(self.publish(Value::new(json, "application/json")))
     }
 
-    /// Several messages: all of them or none, one behind the other.
+    /// Publishes several messages atomically and consecutively.
     pub async fn publish_all(&self, items: Vec<PublishItem>) -> Result<Published, Error> {
         let call = Call::change(Method::POST, self.path("/messages")).flag("batch", true);
         self.client.ask(call.json(&PublishBatch { items })?).await
     }
 
-    /// Messages behind a position, a page of them: a seq of a topic, a revision of a pattern; 0 is the beginning.
+    /// Reads a page of messages after a position: a sequence number for a topic, or a revision for a pattern. With 0,
+    /// it starts at the oldest retained message.
     pub async fn read(&self, after: u64, limit: u64) -> Result<TopicMessages, Error> {
         let call = Call::get(self.path("/messages")).query("limit", limit.to_string());
-        // Whoever knows no position is told of no gap before the first message.
+        // With `from=first`, the server reports no gap before the oldest retained message.
         let call =
             if after == 0 { call.query("from", "first") } else { call.query("after", after.to_string()) };
         self.client.ask(call).await
     }
 
-    /// The newest message, or that revision of a pattern that has it.
+    /// Returns the newest message. For a pattern, returns the messages of the newest matching revision.
     pub async fn last(&self) -> Result<Vec<TopicMessage>, Error> {
         let page: TopicMessages =
             self.client.ask(Call::get(self.path("/messages")).query("from", "last")).await?;
         Ok(page.items)
     }
 
-    /// One message.
+    /// Returns the message with the sequence number `seq`.
     pub async fn message(&self, seq: u64) -> Result<TopicMessage, Error> {
         self.client.ask(Call::get(self.path(&format!("/messages/{seq}")))).await
     }
 
-    /// Follow the messages, without a trace on the server: at most once, with gaps told.
+    /// Prepares a stream of messages that stores no state on the server. Delivery is at most once, and gaps are
+    /// reported.
     pub fn subscribe(&self) -> Subscribe {
         let heartbeat = Duration::from_secs(5);
         Subscribe { client: self.client.clone(), call: Call::get(self.path("/messages")), heartbeat }
     }
 
-    /// A durable subscription by its name: it keeps its place, and messages come back until they are acknowledged.
+    /// Returns a handle to a durable subscription, which stores its position and redelivers unacknowledged messages.
     #[must_use]
     pub fn subscription(&self, name: impl Into<String>) -> Subscription {
         Subscription::new(self.clone(), name.into())
     }
 
-    /// The durable subscriptions of this topic or pattern.
+    /// Lists the durable subscriptions of this topic or pattern.
     pub async fn subscriptions(&self) -> Result<Vec<coracle_api::Subscription>, Error> {
         all_pages(&self.client, &Call::get(self.path("/subscriptions"))).await
     }
 
-    /// What the topic keeps.
+    /// Returns the topic's retention limits and status.
     pub async fn show(&self) -> Result<TopicView, Error> {
         self.client.ask(Call::get(self.path(""))).await
     }
@@ -113,7 +116,7 @@ impl Topic {
         self.client.ask(Call::change(Method::PUT, self.path("")).flag("merge", true).json(config)?).await
     }
 
-    /// Forget messages, bounds and subscriptions.
+    /// Deletes the topic's messages, configuration and subscriptions.
     pub async fn delete(&self) -> Result<TopicDeleted, Error> {
         self.client.ask(Call::change(Method::DELETE, self.path(""))).await
     }
@@ -123,7 +126,7 @@ impl Topic {
     }
 }
 
-/// A message on its way; await it.
+/// A request to publish a message. It is sent when awaited.
 #[derive(Debug)]
 #[must_use = "a message is published when it is awaited"]
 pub struct Publish {
@@ -134,32 +137,32 @@ pub struct Publish {
 }
 
 impl Publish {
-    /// What the message is about: of a table of current values, the name of the value.
+    /// Sets the message key. In a topic that is a table of current values, it identifies the value.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.item.key = Some(key.into());
         self
     }
 
-    /// Gone after this.
+    /// Sets the time after which the message expires.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.item.ttl = Some(ttl.into());
         self
     }
 
-    /// Something that travels with the message.
+    /// Adds an application-defined message header.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.item.headers.insert(name.into(), value.into());
         self
     }
 
-    /// Only if this is the last seq of the topic; 0: only if nobody has published since it is there. 412 `seq_mismatch`
-    /// otherwise.
+    /// Requires that `seq` is the topic's last sequence number, or with 0 that nothing has been published since the
+    /// topic was created. Otherwise the request fails with `seq_mismatch`.
     pub fn expect_last_seq(mut self, seq: u64) -> Self {
         self.expect_last_seq = Some(seq);
         self
     }
 
-    /// Publish only while this claim is current.
+    /// Publishes the message only if the claim is still held.
     pub fn fence(mut self, fence: Fence) -> Self {
         self.fences.push(fence);
         self
@@ -188,7 +191,7 @@ impl IntoFuture for Publish {
     }
 }
 
-/// A stream of messages to be opened: where does it begin?
+/// A builder for a stream of messages. Choose a starting position to open it.
 #[derive(Debug)]
 #[must_use = "a stream starts with from_now(), from_first(), from_last(), at() or after()"]
 pub struct Subscribe {
@@ -198,38 +201,37 @@ pub struct Subscribe {
 }
 
 impl Subscribe {
-    /// How often the server shows that it lives; 5 s if not set. After two and a half of silence the stream goes
-    /// elsewhere.
+    /// Sets the server's heartbeat interval, 5 s by default. After 2.5 intervals without data, the stream fails over.
     pub fn heartbeat(mut self, heartbeat: Duration) -> Self {
         self.heartbeat = heartbeat;
         self
     }
 
-    /// What is published from now on.
+    /// Streams the messages published from now on.
     #[must_use]
     pub fn from_now(self) -> Messages {
         self.start(Begin::From("new".to_owned()))
     }
 
-    /// All that is kept, then what comes: of a table of current values, the values first.
+    /// Streams all retained messages, then new ones. For a table of current values, those values come first.
     #[must_use]
     pub fn from_first(self) -> Messages {
         self.start(Begin::From("first".to_owned()))
     }
 
-    /// The newest message, then what comes.
+    /// Streams the newest message, then new ones.
     #[must_use]
     pub fn from_last(self) -> Messages {
         self.start(Begin::From("last".to_owned()))
     }
 
-    /// What was published at a time or later.
+    /// Streams the messages published at or after `time`.
     #[must_use]
     pub fn at(self, time: coracle_api::Instant) -> Messages {
         self.start(Begin::From(time.to_string()))
     }
 
-    /// What is behind a position: a seq of a topic, a revision of a pattern.
+    /// Streams the messages after a position: a sequence number for a topic, or a revision for a pattern.
     #[must_use]
     pub fn after(self, position: u64) -> Messages {
         self.start(Begin::After(position))
@@ -240,27 +242,27 @@ impl Subscribe {
     }
 }
 
-/// What a stream of messages tells. Every message appears at most once, in order; which are missing is told.
+/// An update from a stream of messages. Each message appears at most once and in order, and gaps are reported.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum MessageUpdate {
-    /// All that one revision published within what is followed.
+    /// All matching messages published in one revision.
     Messages { revision: u64, after: u64, messages: Vec<TopicMessage> },
-    /// All that was kept is told; what follows happens now.
+    /// All retained messages have been delivered. Later updates are live messages.
     Synced { revision: u64, after: u64 },
-    /// Nothing else was published up to `revision`.
+    /// No further messages were published up to `revision`.
     Progress { revision: u64, after: u64 },
-    /// Retention took the messages behind `from` up to and including `to` before they were read.
+    /// Retention removed the messages after `from`, up to and including `to`, before they were read.
     Gap { from: u64, to: u64 },
-    /// We read more slowly than retention takes and were cut off; the stream goes on by itself, and tells the gap.
+    /// The client fell behind retention and was disconnected. The stream resumes automatically and reports the gap.
     Lagged,
-    /// The node said goodbye; nothing is lost, the stream goes on elsewhere by itself.
+    /// The node ended the connection. The stream resumes automatically without losing messages.
     Bye { reason: ByeReason },
-    /// The connection failed; nothing is lost, the stream goes on by itself.
+    /// The connection failed. The stream resumes automatically without losing messages.
     Reconnecting { detail: String },
 }
 
-/// A running stream of messages. It ends only with an error, when dropped, or never.
+/// An open stream of messages. It runs until it yields an error or is dropped.
 pub struct Messages {
     updates: BoxStream<'static, Result<MessageUpdate, Error>>,
 }
@@ -285,7 +287,7 @@ enum Begin {
     After(u64),
 }
 
-/// Where a stream of messages goes on.
+/// Handles the frames of a topic stream and tracks its resume position.
 struct Following {
     begin: Begin,
 }
@@ -306,7 +308,7 @@ impl Frames for Following {
             Begin::After(position) => Some(position),
             Begin::From(_) => None,
         };
-        // A message seen before would be a fault of the server; it must not become one of ours.
+        // A repeated message would be a server bug. Do not pass it on to the application.
         if let TopicFrame::Change { after, .. } = &frame
             && seen.is_some_and(|seen| *after <= seen)
         {
@@ -322,7 +324,7 @@ impl Frames for Following {
             TopicFrame::Synced { revision, after } => MessageUpdate::Synced { revision, after },
             TopicFrame::Progress { revision, after } => MessageUpdate::Progress { revision, after },
             TopicFrame::Gap { from, to } => {
-                // The cluster was made anew, and counts from further back.
+                // The cluster was recreated, so its positions start lower.
                 if to < from {
                     self.begin = Begin::After(to);
                 }

@@ -1,4 +1,4 @@
-//! The path of a call to some node and back: endpoints, attempts, retries, deadline.
+//! Sends calls to the cluster, with failover between endpoints, retries and a deadline.
 
 mod affinity;
 mod contact;
@@ -32,24 +32,25 @@ use crate::backoff::Backoff;
 use crate::call::Call;
 use crate::clock::Moment;
 
-/// Any longer time means "without end", and is cut to this, which a clock can still add.
+/// Any longer duration means "indefinitely". It is capped to this, which can be added to an instant without overflow.
 pub(crate) const ENDLESS: Duration = Span::MAX.as_duration();
 
 const DECODED_SLASH: &str = "; the name contains a /, which was sent as %2F, and a proxy has probably decoded it. \
     Configure the proxy to forward the path unchanged, or use a name without /";
 
-/// Connections to all nodes; shared by all clones of a client.
+/// The connections and retry state that all clones of a client share.
 #[derive(Debug)]
 pub(crate) struct Transport {
     pub(crate) routes: Routes,
-    /// Time for one attempt, not counting a wait the server was asked for.
+    /// The timeout of one attempt, excluding a requested wait.
     pub(crate) attempt_timeout: Duration,
     pub(crate) credentials: Option<Arc<Credentials>>,
-    /// Show calls as curl commands instead of making them.
+    /// Whether calls return curl commands instead of being sent.
     pub(crate) show_only: bool,
-    /// Reads ask no leader, and changes are refused.
+    /// Whether reads are stale (served without the leader) and writes are rejected.
     pub(crate) stale: bool,
-    /// Up to when the cluster has forgotten keys, if that is later than our clock says: some clock was ahead.
+    /// The time (Unix milliseconds) up to which the cluster has expired idempotency keys. It matters if it is later
+    /// than the local time, which happens after a clock was ahead.
     pub(crate) forgotten: AtomicU64,
     pub(crate) contact: Contact,
     pub(crate) affinity: Arc<Affinity>,
@@ -58,13 +59,13 @@ pub(crate) struct Transport {
     pub(crate) on_token_expiry: Option<fn(coracle_api::Instant)>,
 }
 
-/// A successful answer.
+/// A successful response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
-    /// When the attempt that got this answer was sent. Validity is counted from here.
+    /// When the successful attempt was sent. Validity is counted from this time.
     pub(crate) sent: Moment,
 }
 
@@ -76,15 +77,15 @@ impl Answer {
         })
     }
 
-    /// The earliest moment at which the call can have taken effect: when it was sent, plus how long the server says that it
-    /// waited. `None` for a repeated answer, whose effect is older than this attempt.
+    /// Returns the earliest time at which the call can have been applied: the send time plus the wait that the server
+    /// reports. Returns `None` for a replayed response, which was applied before this attempt.
     pub(crate) fn took_effect(&self) -> Option<Moment> {
         let waited = self.text("coracle-waited").and_then(|waited| waited.parse().ok());
         let since = self.sent + waited.map_or(Duration::ZERO, coracle_api::Span::as_duration);
         (self.text("idempotency-replayed") != Some("true")).then(|| since.min(Moment::now()))
     }
 
-    /// A header that is a number; quotes around it are ignored.
+    /// Parses a numeric header, ignoring surrounding quotes.
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
         self.text(name)?.trim_matches('"').parse().ok()
     }
@@ -95,7 +96,7 @@ impl Answer {
 }
 
 impl Transport {
-    /// The same settings and the same node, over connections of its own.
+    /// Returns a transport with the same settings and current endpoint, but its own connections.
     pub(crate) fn apart(&self) -> Self {
         Self {
             routes: self.routes.apart(),
@@ -108,7 +109,7 @@ impl Transport {
         }
     }
 
-    /// Make a call, again and elsewhere as often as it takes, until `deadline` has passed.
+    /// Sends a call, retrying and failing over until it has a final result or `deadline` has passed.
     pub(crate) async fn send(&self, call: &Call, deadline: Duration) -> Result<Answer, Error> {
         let waits_until = Instant::now() + call.wait;
         let end = waits_until + deadline;
@@ -124,7 +125,7 @@ impl Transport {
         let mut before = None;
         loop {
             let left = end.saturating_duration_since(Instant::now());
-            // A node that is asked to wait gets all that time, even past the end: it is not failing by doing so.
+            // A requested wait is always allowed in full, even past the deadline, because waiting is not a failure.
             let patience = self.attempt_timeout.min(if call.wait.is_zero() { left } else { deadline });
             let generation = self.rotation.generation();
             let failure = match self.once(&call, patience + call.wait).await? {
@@ -134,7 +135,7 @@ impl Transport {
             if std::mem::take(&mut is_first)
                 && let Some(forgotten) = failure.forgotten()
             {
-                // Nothing was sent before, so nothing is done twice.
+                // This was the first attempt, so a new idempotency key cannot cause a duplicate.
                 self.forgotten.fetch_max(forgotten, Ordering::Relaxed);
                 call = Cow::Owned(call.into_owned().made_after(forgotten));
                 continue;
@@ -142,7 +143,7 @@ impl Transport {
             unknown |= failure.effect() == Effect::Unknown;
             if self.may_resolve(&failure, generation, deadline) {
                 let pause = backoff.next().min(POLL);
-                // A wait that was rejected halfway has been in the log.
+                // A waiting write that was rejected partway may already have been applied.
                 unknown |= !call.is_read() && !call.wait.is_zero();
                 if Instant::now() + pause < end && (!unknown || call.is_repeatable()) {
                     tokio::time::sleep(pause).await;
@@ -161,7 +162,7 @@ impl Transport {
             let effect = if unknown { Effect::Unknown } else { Effect::None };
             let pause = misses.judge(self, &failure, pause).map_err(|last| last.into_error(effect))?;
             if Instant::now() + pause >= end || (unknown && !call.is_repeatable()) {
-                // What was cut short by our own deadline says less than the answer before it.
+                // An attempt cut short by the deadline is less informative than the error response before it.
                 let cut_short = matches!(failure, Failure::Broken { .. } | Failure::Absent { .. })
                     && patience < self.attempt_timeout;
                 let told = before.filter(|before| cut_short && matches!(before, Failure::Problem { .. }));
@@ -169,14 +170,14 @@ impl Transport {
             }
             before = Some(failure);
             tokio::time::sleep(pause).await;
-            // A change is repeated word for word: with another `wait` older servers refuse its key.
+            // Repeat a write unchanged: older servers reject its idempotency key if `wait` differs.
             if call.is_read() && !call.wait.is_zero() {
                 call.to_mut().shorten_wait(waits_until.saturating_duration_since(Instant::now()));
             }
         }
     }
 
-    /// Open a stream on the route in use, which is left if it fails.
+    /// Opens a stream on the current route, and fails over if the attempt calls for it.
     pub(crate) async fn open(
         &self,
         call: &Call,
@@ -190,7 +191,7 @@ impl Transport {
         Ok(self.attempt(route, call, timeout, exchange).await)
     }
 
-    /// Make a call once, on the route in use, which is left if it fails.
+    /// Makes one attempt on the current route, and fails over if the attempt calls for it.
     async fn once(&self, call: &Call, timeout: Duration) -> Result<Result<Answer, Failure>, Error> {
         let (route, request) = self.request(call)?;
         let sent = Moment::now();
@@ -220,7 +221,7 @@ impl Transport {
             Err(error) => error,
         };
         let (url, was_reached) = (self.routes.endpoint(route), self.contact.is_made());
-        // Why our certificate is refused is heard only if the request is quicker than the alert.
+        // The TLS alert that rejects the client certificate is seen only if the request wins a race with it, so probe.
         if (!was_reached || self.routes.has_client_certificate())
             && is_unsent(&error)
             && let Some(refusal) = Box::pin(self.routes.objection(route)).await
@@ -258,7 +259,7 @@ impl Transport {
         let base = self.routes.endpoint(route);
         if steps(call.bare_path()) {
             return Err(Error::Invalid(
-                "nothing is named . or ..: in a URL they are steps within the path".into(),
+                "a name cannot be . or .., because URLs treat them as relative path segments".into(),
             ));
         }
         if self.show_only {
@@ -271,7 +272,7 @@ impl Transport {
                 HeaderName::try_from(&**name)
                     .map_err(|_| unsendable("use ASCII letters, digits, - and _ in its name"))?,
                 HeaderValue::try_from(value)
-                    .map_err(|_| unsendable("it holds a line break or a control character"))?,
+                    .map_err(|_| unsendable("its value contains a line break or a control character"))?,
             );
         }
         if let Some(body) = &call.body {
@@ -281,12 +282,12 @@ impl Transport {
     }
 }
 
-/// Whether a path has a segment that is taken out of a URL, with the one before it or alone: then it means something else.
+/// Returns whether the path has a `.` or `..` segment, which URL normalization would resolve to a different path.
 fn steps(path: &str) -> bool {
     path.split('/').any(|segment| matches!(segment, "." | ".."))
 }
 
-/// The whole answer; an error status becomes its problem.
+/// Reads the whole response. An error status becomes a failure with its problem.
 async fn receive(response: reqwest::Response) -> Result<(StatusCode, HeaderMap, Bytes), Failure> {
     let (status, headers) = (response.status(), response.headers().clone());
     if !status.is_success() && status != StatusCode::NOT_MODIFIED {
@@ -325,7 +326,7 @@ async fn refusal(response: reqwest::Response) -> Failure {
     }
 }
 
-/// `/readyz` says no in lines of text, such as `[-]read failed: no leader`.
+/// Converts the failed checks of `/readyz`, which are text lines such as `[-]read failed: no leader`, into a problem.
 fn failed_checks(body: &[u8]) -> Option<Problem> {
     let failed: Vec<_> = str::from_utf8(body).ok()?.lines().filter_map(|it| it.strip_prefix("[-]")).collect();
     (!failed.is_empty()).then(|| Problem::new(Code::NotReady, failed.join("; ")))

@@ -1,4 +1,4 @@
-//! Transactions, built step by step.
+//! A builder for transactions.
 
 use std::future::IntoFuture;
 
@@ -9,7 +9,8 @@ use crate::call::Call;
 use crate::kv::Pending;
 use crate::{Coracle, Error, Fence};
 
-/// A transaction; await it. Operations go to `then` until [`TxnBuilder::otherwise`] is called.
+/// A transaction that is sent when awaited. Operations are added to the `then` branch until [`TxnBuilder::otherwise`]
+/// is called.
 #[derive(Debug)]
 #[must_use = "a transaction is sent when it is awaited"]
 pub struct TxnBuilder {
@@ -24,40 +25,42 @@ impl TxnBuilder {
         Self { client, txn: Txn::default(), fences: Vec::new(), otherwise: false }
     }
 
-    /// Take a whole transaction, in place of everything said before.
+    /// Replaces all comparisons and operations added so far with those of `txn`.
     pub fn whole(mut self, txn: Txn) -> Self {
         self.txn = txn;
         self
     }
 
-    /// `then` happens only if this holds.
+    /// Adds a comparison. The `then` branch runs only if all comparisons are true.
+    #[doc(alias("if", "compare"))]
     pub fn when(mut self, compare: Compare) -> Self {
         self.txn.compares.push(compare);
         self
     }
 
-    /// `then` happens only if the key was last changed by `revision`; 0: if it does not exist.
+    /// Requires that the key was last changed at `revision`, or with 0 that it does not exist.
     pub fn when_revision(self, key: impl AsRef<[u8]>, revision: u64) -> Self {
         self.when(Compare::Key { key: key.as_ref().into(), condition: Condition::ModRevision(revision) })
     }
 
-    /// `then` happens only if the key exists, or does not.
+    /// Requires that the key exists, or that it does not.
     pub fn when_exists(self, key: impl AsRef<[u8]>, exists: bool) -> Self {
         self.when(Compare::Key { key: key.as_ref().into(), condition: Condition::Exists(exists) })
     }
 
-    /// `then` happens only if the key has this value.
+    /// Requires that the key has this value.
     pub fn when_value(self, key: impl AsRef<[u8]>, value: impl Into<Value>) -> Self {
         let condition = Condition::Value(value.into().bytes);
         self.when(Compare::Key { key: key.as_ref().into(), condition })
     }
 
-    /// `then` happens only while the claim is current.
+    /// Requires that the claim is still held.
     pub fn when_held(self, fence: &Fence) -> Self {
         self.when(Compare::Held { claim: fence.claim(), token: fence.token() })
     }
 
-    /// What follows happens if a condition does not hold.
+    /// Adds the following operations to the `else` branch, which runs if a comparison is false.
+    #[doc(alias = "else")]
     pub fn otherwise(mut self) -> Self {
         self.otherwise = true;
         self
@@ -72,7 +75,7 @@ impl TxnBuilder {
         self.operation(Operation::Put { key, value, session: None, keep_session: false })
     }
 
-    /// Put a key that lives with a session.
+    /// Puts a key and attaches it to `session`.
     pub fn put_with_session(
         self,
         key: impl AsRef<[u8]>,
@@ -91,33 +94,33 @@ impl TxnBuilder {
         self.operation(Operation::DeletePrefix { prefix: prefix.as_ref().into() })
     }
 
-    /// Add to a counter; the whole transaction is refused if the sum leaves its bounds.
+    /// Adds to a counter. The whole transaction fails if the result is out of range.
     pub fn add(self, counter: impl Into<String>, delta: i64) -> Self {
         self.operation(Operation::Add { counter: counter.into(), delta, min: None, max: None })
     }
 
-    /// Give back what a session holds, or its place in the line: a lock, permits, leadership.
+    /// Releases a session's lock, permits or leadership, or its position in the wait queue.
     pub fn release(self, holding: Holding, session: SessionId) -> Self {
         self.operation(Operation::Release { holding, session, token: None })
     }
 
-    /// Send a message to a queue: a value, or an [`Outgoing`] with more to say.
+    /// Sends a message to a queue. Pass a value, or an [`Outgoing`] to set options.
     pub fn send(self, queue: impl Into<String>, message: impl Into<Outgoing>) -> Self {
         self.operation(Operation::Send { queue: queue.into(), message: message.into() })
     }
 
-    /// Publish to a topic.
+    /// Publishes a message to a topic.
     pub fn publish(self, topic: impl Into<String>, value: impl Into<Value>) -> Self {
         let (topic, value) = (topic.into(), value.into());
         self.operation(Operation::Publish { topic, value, message_key: None, ttl: None })
     }
 
-    /// Acknowledge a delivery of a queue together with what came of it. A stale receipt refuses the transaction.
+    /// Acknowledges a queue delivery atomically with the other operations. A stale receipt fails the whole transaction.
     pub fn ack(self, queue: impl Into<String>, receipt: impl Into<String>) -> Self {
         self.operation(Operation::Ack { queue: queue.into(), receipt: receipt.into() })
     }
 
-    /// The same for a delivery of a subscription to a topic or pattern.
+    /// Like [`Self::ack`], for a delivery from a subscription to a topic or pattern.
     pub fn ack_subscription(
         self,
         topic: impl Into<String>,
@@ -128,7 +131,7 @@ impl TxnBuilder {
         self.operation(Operation::AckSubscription { topic, subscription, receipt })
     }
 
-    /// Any operation, such as [`Operation::WithHeaders`].
+    /// Adds any operation, such as [`Operation::WithHeaders`].
     pub fn operation(mut self, operation: Operation) -> Self {
         if self.otherwise {
             self.txn.otherwise.push(operation);
@@ -138,7 +141,7 @@ impl TxnBuilder {
         self
     }
 
-    /// Refuse the whole transaction with 412 `fence_stale` unless the claim is current.
+    /// Fails the whole transaction with `fence_stale` unless the claim is still held.
     pub fn fence(mut self, fence: Fence) -> Self {
         self.fences.push(fence);
         self

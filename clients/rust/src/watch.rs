@@ -1,4 +1,4 @@
-//! Watches: streams of changes that survive cuts, and say what happened on the way.
+//! Watches: streams of changes that resume after a disconnect and report any gaps.
 
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -14,30 +14,32 @@ use crate::client::Events;
 use crate::follow::{Frames, Taken, follow};
 use crate::{Coracle, Error};
 
-/// What a watch tells. Every change appears exactly once, in order, or a [`Update::Gap`] says which are missing.
+/// An update from a watch. Each change appears exactly once and in order, unless an [`Update::Gap`] reports it as
+/// missing.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Update<I> {
-    /// The state at `revision`, in chunks. With `first` a new state begins: forget everything before it.
+    /// One chunk of the state at `revision`. If `first` is set, a new snapshot starts: discard all earlier state.
     Snapshot { revision: u64, items: Vec<I>, first: bool, more: bool },
-    /// The past is told; what follows happens now.
+    /// The watch has caught up. Later updates are live changes.
     Synced { revision: u64 },
-    /// All that one revision changed.
+    /// All changes of one revision.
     Change { revision: u64, time: coracle_api::Instant, events: Events },
-    /// Nothing else happened up to `revision`.
+    /// There are no further changes up to `revision`.
     Progress { revision: u64 },
-    /// The changes after `from` up to and including `to` are no longer kept; a snapshot follows. If `from` is the
-    /// greater, the cluster never had that revision: it was made anew.
+    /// The changes after `from`, up to and including `to`, are no longer retained, and a snapshot follows. If `from` is
+    /// greater than `to`, the cluster was recreated and never had that revision.
     Gap { from: u64, to: u64 },
-    /// We read too slowly and were cut off; nothing is lost, the watch goes on by itself.
+    /// The client read too slowly and was disconnected. The watch resumes automatically without losing changes.
     Lagged { revision: u64 },
-    /// The node said goodbye; nothing is lost, the watch goes on elsewhere by itself.
+    /// The node ended the connection. The watch resumes automatically without losing changes.
     Bye { reason: ByeReason },
-    /// The connection failed; nothing is lost, the watch goes on by itself.
+    /// The connection failed. The watch resumes automatically without losing changes.
     Reconnecting { detail: String },
 }
 
-/// A watch to be opened by [`WatchBuilder::from_now`], [`WatchBuilder::after`] or [`WatchBuilder::from_snapshot`].
+/// A builder for a watch. Open it with [`WatchBuilder::from_now`], [`WatchBuilder::after`] or
+/// [`WatchBuilder::from_snapshot`].
 #[derive(Debug)]
 #[must_use = "a watch starts with from_now(), after() or from_snapshot()"]
 pub struct WatchBuilder<I> {
@@ -48,7 +50,7 @@ pub struct WatchBuilder<I> {
     items: PhantomData<fn() -> I>,
 }
 
-/// A running watch. It ends only with an error, when dropped, or never.
+/// An open watch. It runs until it yields an error or is dropped.
 pub struct Watch<I> {
     updates: BoxStream<'static, Result<Update<I>, Error>>,
 }
@@ -59,37 +61,38 @@ impl<I: DeserializeOwned + Send + 'static> WatchBuilder<I> {
         Self { client, call, heartbeat, on_gap_error: false, items: PhantomData }
     }
 
-    /// How often the server shows that it lives; 5 s if not set. After two and a half of silence the watch goes elsewhere.
+    /// Sets the server's heartbeat interval, 5 s by default. After 2.5 intervals without data, the watch fails over.
     pub fn heartbeat(mut self, heartbeat: Duration) -> Self {
         self.heartbeat = heartbeat;
         self
     }
 
-    /// End with 410 `compacted` or `epoch_changed` where changes are missing, in place of a gap and a snapshot.
+    /// Ends the watch with `compacted` or `epoch_changed` if changes are missing, instead of sending a gap and a
+    /// snapshot.
     pub fn error_on_gap(mut self) -> Self {
         self.on_gap_error = true;
         self
     }
 
-    /// Only narrow what the stream tells: add a parameter of the family, such as `prefix`.
+    /// Narrows the watch with a query parameter of its resource type, such as `prefix`.
     pub fn filter(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
         self.call = self.call.query(name, value);
         self
     }
 
-    /// Changes from now on; the first update is [`Update::Synced`].
+    /// Watches changes from now on. The first update is [`Update::Synced`].
     #[must_use]
     pub fn from_now(self) -> Watch<I> {
         self.start(Position::Now)
     }
 
-    /// Changes after `revision`.
+    /// Watches changes after `revision`.
     #[must_use]
     pub fn after(self, revision: u64) -> Watch<I> {
         self.start(Position::After(revision))
     }
 
-    /// The current state, then its changes.
+    /// Sends the current state, then watches its changes.
     #[must_use]
     pub fn from_snapshot(self) -> Watch<I> {
         self.start(Position::Snapshot)
@@ -120,7 +123,7 @@ impl<I> std::fmt::Debug for Watch<I> {
     }
 }
 
-/// Where the watch goes on after a cut.
+/// Where the watch resumes after a disconnect.
 #[derive(Debug, Clone, Copy)]
 enum Position {
     Now,
@@ -128,20 +131,20 @@ enum Position {
     Snapshot,
 }
 
-/// What a restore of the cluster is to the watch.
+/// How the watch handles a restore of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Restore {
     Unseen,
-    /// There was one: the server is asked to tell it as a gap.
+    /// A restore was detected, so the server is asked to report it as a gap.
     Seen,
     Ends,
 }
 
-/// Frames of a watch, and where it goes on.
+/// Handles the frames of a watch and tracks its resume position.
 struct Changes<I> {
     position: Position,
     restore: Restore,
-    /// The next snapshot chunk begins a new state.
+    /// Whether the next snapshot chunk starts a new snapshot.
     new_snapshot: bool,
     items: PhantomData<fn() -> I>,
 }
@@ -176,7 +179,7 @@ impl<I: DeserializeOwned + Send + 'static> Frames for Changes<I> {
             Position::After(revision) => Some(revision),
             Position::Now | Position::Snapshot => None,
         };
-        // A change seen before would be a fault of the server; it must not become one of ours.
+        // A repeated change would be a server bug. Do not pass it on to the application.
         if let Frame::Change { revision, .. } = &frame
             && seen.is_some_and(|seen| *revision <= seen)
         {
@@ -188,7 +191,7 @@ impl<I: DeserializeOwned + Send + 'static> Frames for Changes<I> {
         Ok(Taken::Update(match frame {
             Frame::Snapshot { revision, items, more } => {
                 let first = std::mem::replace(&mut self.new_snapshot, !more);
-                // Half a snapshot is no state to continue from: after a cut it starts anew.
+                // A partial snapshot cannot be resumed, so restart it after a disconnect.
                 if first && more {
                     self.position = Position::Snapshot;
                 }

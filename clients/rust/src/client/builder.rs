@@ -1,4 +1,4 @@
-//! The settings of a client, and its construction.
+//! The settings of a client, and its construction from them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::transport::{Contact, Credentials, ENDLESS, Rotation, Routes, Source, 
 use crate::{Error, TlsOptions};
 
 impl Builder {
-    /// Add base URLs such as `http://127.0.0.1:7070`; a comma separates several in one text.
+    /// Adds base URLs such as `http://127.0.0.1:7070`. One string may contain several, separated by commas.
     #[must_use]
     pub fn endpoints<I>(mut self, endpoints: I) -> Self
     where
@@ -29,13 +29,14 @@ impl Builder {
         self
     }
 
+    /// Sets the CA and client certificate files for `https` endpoints.
     #[must_use]
     pub fn tls(mut self, tls: TlsOptions) -> Self {
         self.tls = tls;
         self
     }
 
-    /// Send `Authorization: Bearer`. Space and line ends around the token are no part of it.
+    /// Authenticates with this token (`Authorization: Bearer`). Surrounding whitespace is removed.
     #[must_use]
     pub fn bearer(mut self, token: impl Into<String>) -> Self {
         let token = token.into().trim_start_matches('\u{feff}').trim().to_owned();
@@ -43,14 +44,14 @@ impl Builder {
         self
     }
 
-    /// Send the token that this file holds. It is read again when its token is refused, so it can be replaced.
+    /// Authenticates with the token in this file. The file is reread when the token is rejected, so it can be replaced.
     #[must_use]
     pub fn token_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.source = Some(Source::File(file.into()));
         self
     }
 
-    /// Log in before the first call, and again whenever that login has ended.
+    /// Authenticates with a password. The client logs in before the first call, and again whenever the login ends.
     #[must_use]
     pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.source = Some(Source::Password(Login { user: user.into(), password: Secret(password.into()) }));
@@ -71,23 +72,24 @@ impl Builder {
         self
     }
 
-    /// Time for a call with all its retries; 30 s if not set. Waits come on top.
+    /// Sets the time limit for a call, including its retries but not a requested `wait`. The default is 30 s.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline.min(ENDLESS);
         self
     }
 
-    /// Until a node has been reached once, fail within a second if nobody listens at any endpoint. If not set, a call
-    /// waits until its deadline for a node to start. Restarts after the first contact are ridden out either way.
+    /// If true, a call fails within a second when no endpoint accepts connections and no node has been reached yet. By
+    /// default it waits until its deadline for a node to start. After the first contact, calls always retry through
+    /// restarts.
     #[must_use]
     pub fn fail_fast(mut self, fail_fast: bool) -> Self {
         self.fail_fast = fail_fast;
         self
     }
 
-    /// Be told the reason, once, if no node has ever been reached and a call goes on trying. Also called when an
-    /// endpoint is skipped because it belongs to another cluster.
+    /// Sets a callback that is called once, with the reason, when a call keeps retrying although no node has been
+    /// reached yet. It is also called when an endpoint is skipped because it belongs to another cluster.
     #[must_use]
     pub fn on_waiting(mut self, tell: fn(&str)) -> Self {
         self.on_waiting = Some(tell);
@@ -102,34 +104,38 @@ impl Builder {
         self
     }
 
-    /// Time for one attempt, after which the next node is tried; 6 s if not set. Waits come on top.
+    /// Sets the time limit for one attempt, excluding a requested `wait`. The next node is then tried. The default is 6
+    /// s.
     #[must_use]
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = timeout.min(ENDLESS);
         self
     }
 
-    /// Only look, and take what the answering node has: that needs no leader, and may be old. A change is refused with
-    /// [`Error::Invalid`], because it might rest on what was read.
+    /// Makes the client read-only, with stale reads: they are served by the responding node without a leader, and may
+    /// be out of date. Writes fail with [`Error::Invalid`], because they might be based on stale data.
     #[must_use]
     pub fn stale(mut self, stale: bool) -> Self {
         self.stale = stale;
         self
     }
 
-    /// Make no calls: each returns [`Error::Shown`] with the curl command that would do the same.
+    /// Sends no requests. Each call instead returns [`Error::Shown`] with the equivalent curl command.
     #[must_use]
+    #[doc(alias("dry run", "curl"))]
     pub fn show_only(mut self, show_only: bool) -> Self {
         self.show_only = show_only;
         self
     }
 
+    /// Creates the client without connecting.
+    ///
     /// # Errors
-    /// A URL is malformed, there is none, or the TLS files or the token cannot be used.
+    /// Fails if there is no endpoint, a URL is malformed, or the TLS files or credentials cannot be used.
     pub fn build(self) -> Result<Coracle, Error> {
         if self.endpoints.is_empty() {
             return Err(Error::Invalid(
-                "at least one endpoint is needed, a URL such as http://127.0.0.1:7070".to_owned(),
+                "at least one endpoint is required, such as http://127.0.0.1:7070".to_owned(),
             ));
         }
         let endpoints = self.endpoints.iter().map(|text| base_url(text)).collect::<Result<Vec<_>, _>>()?;

@@ -1,7 +1,7 @@
-//! The last chance of an errand whose runtime ends, as it does at the end of `main`.
+//! Makes a last attempt at cleanup tasks when their runtime shuts down, as it does at the end of `main`.
 //!
-//! A runtime that ends drops its tasks, and waits for that. The call is made within that drop, on a thread and over
-//! connections of its own: those of the client are driven by tasks that run no more.
+//! A runtime that shuts down drops its tasks and waits for that. The call is made inside that drop, on a new thread and
+//! new connections, because the client's own connections are driven by tasks that no longer run.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,20 +9,20 @@ use std::time::{Duration, Instant};
 use crate::Coracle;
 use crate::call::Call;
 
-/// How long all errands of a client together may hold up the end of a runtime.
+/// The total time for which one client's cleanup tasks may delay a runtime's shutdown.
 const ALLOWED: Duration = Duration::from_secs(1);
 
-/// A call so long after that time belongs to the end of another runtime.
+/// A call this long after the budget ended is attributed to another runtime's shutdown, and gets a new budget.
 const APART: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct LastCalls {
-    /// When the allowed time is over.
+    /// When the current time budget ends.
     end: Mutex<Option<Instant>>,
 }
 
 impl LastCalls {
-    /// Make a call of `client`, best effort. Blocks.
+    /// Sends `call` on a best-effort basis, blocking the current thread.
     pub(super) fn make(&self, client: &Coracle, call: &Call) {
         let left = self.time_left();
         if left.is_zero() {
@@ -31,7 +31,7 @@ impl LastCalls {
         let send = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
             let answer = runtime.block_on(client.transport.apart().send(call, left));
-            // The look-up of a name may still block a thread.
+            // A DNS lookup may still be blocking a thread.
             runtime.shutdown_background();
             answer.ok()
         };

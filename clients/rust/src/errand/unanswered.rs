@@ -1,4 +1,4 @@
-//! Calls that can be undone only with their answer: it has the id of the session, the generation, the receipts.
+//! Undoes cancelled calls whose cleanup needs data from the response, such as a session ID, generation or receipts.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -11,11 +11,12 @@ use crate::call::Call;
 use crate::transport::Answer;
 use crate::{Coracle, Error};
 
-/// How long after its start a call is still heard out. Not long: it may take effect only then, and nobody wants it.
+/// How long after its start a cancelled call may continue. It is short because the call might only take effect that
+/// late, when it is no longer wanted.
 pub(crate) const LINGER: Duration = Duration::from_secs(2);
 
-/// Make a call. If the future is dropped, the call goes on until `linger` after its start; `undo` is given an answer that
-/// is there by then, and its errand is run.
+/// Sends a call. If the future is dropped, the call continues until `linger` after its start. If a response arrives by
+/// then, it is passed to `undo`, and the cleanup task that `undo` returns is run.
 pub(crate) async fn send_or_undo(
     client: &Coracle,
     call: Call,
@@ -49,7 +50,7 @@ impl Drop for Unanswered<'_> {
         let Some((answer, undo)) = self.rest.take() else { return };
         let (end, mark) = (self.end, self.client.under_way.mark(self.call));
         self.runtime.spawn(async move {
-            // Also after `end` this takes an answer that has arrived already.
+            // Even after `end`, this returns a response that has already arrived.
             let answer = tokio::time::timeout_at(end, answer).await;
             if let Ok(Ok(answer)) = answer
                 && let Some(errand) = undo(&answer)

@@ -1,4 +1,4 @@
-//! The errands of a client that are under way, so that "drop it, then take it again" happens in that order.
+//! Tracks a client's pending cleanup tasks, so that dropping a claim and acquiring it again happen in that order.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use crate::Coracle;
 use crate::call::Call;
 
-/// By the path of the call, then by number. A channel is closed when its errand is over.
+/// The pending tasks by request path and sequence number. A task's channel closes when it finishes.
 type Marks = HashMap<String, BTreeMap<u64, watch::Sender<()>>>;
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct UnderWay {
     next: AtomicU64,
 }
 
-/// An errand is under way until this is dropped.
+/// Marks a cleanup task as pending until it is dropped.
 pub(super) struct Mark {
     all: Arc<UnderWay>,
     path: String,
@@ -57,7 +57,7 @@ impl Drop for Mark {
     }
 }
 
-/// Wait for the errands that are under way to the path of `call` now, for at most the time of one attempt.
+/// Waits for the cleanup tasks currently pending on the path of `call`, for at most the timeout of one attempt.
 pub(crate) async fn wait_for_earlier(client: &Coracle, call: &Call) {
     let earlier = client.under_way.like(call);
     let all_over = async {

@@ -1,6 +1,7 @@
-//! The lookout: while somebody waits for a loss, a long poll on the session brings the next renewal forward.
+//! Detects losses early. While a caller waits for a loss, a long poll on the session triggers a renewal on any change.
 //!
-//! It judges nothing. What is lost is told by renewals alone, which without it come once in a third of the ttl.
+//! The poll itself decides nothing. Only renewals report losses, and without the poll they happen every third of the
+//! TTL.
 
 use std::time::Duration;
 
@@ -11,10 +12,10 @@ use super::Shared;
 use crate::call::Call;
 use crate::lock::STEP;
 
-/// Before each poll: a shorter hold costs no request, and a busy session two polls a second at most.
+/// The delay before polling. A shorter hold needs no request, and a busy session is polled at most twice a second.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Somebody waits for a loss until this is dropped.
+/// Counts one caller as waiting for a loss, until it is dropped.
 pub(crate) struct Listener(watch::Sender<usize>);
 
 impl Listener {
@@ -33,7 +34,7 @@ impl Drop for Listener {
 pub(super) async fn look_out(shared: &Shared) {
     let mut listeners = shared.listeners.subscribe();
     let mut quiet = None;
-    // A poll outlasts its listener: a `select!` in a loop is a new listener each time round.
+    // A poll outlives its listener, because a `select!` in a loop creates a new listener on each iteration.
     while listeners.wait_for(|count| *count > 0).await.is_ok() {
         tokio::time::sleep(PAUSE).await;
         while *listeners.borrow() > 0 {
@@ -47,13 +48,14 @@ pub(super) async fn look_out(shared: &Shared) {
     }
 }
 
-/// Wait for news of the session. `None` if there is some, or if nobody knows.
+/// Long-polls the session. Returns the revision up to which it is unchanged, or `None` if it changed or the poll
+/// failed.
 async fn quiet_up_to(shared: &Shared, after: Option<u64>) -> Option<u64> {
     let call = Call::get(format!("/v1/sessions/{}", shared.id)).query("after", after?.to_string());
     let client = shared.client.with_deadline(shared.client.transport.attempt_timeout);
     let answer = client.send(call.waiting(STEP)).await;
     if let Some(pause) = answer.as_ref().err().and_then(crate::Error::retry_after) {
-        // Beyond a limit of waits there is no news, and no reason to renew.
+        // A 429 response says nothing about the session, so it is no reason to renew.
         tokio::time::sleep(pause.max(PAUSE)).await;
         return after;
     }

@@ -1,4 +1,4 @@
-//! The renewals of a session.
+//! The loop that renews a session.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::clock::{self, Moment, TICK};
 use crate::transport::{Answer, POLL};
 use crate::{LossReason, SessionState};
 
-/// Renew at `due`, then every third of the ttl until the session is lost or a renewal is rejected for good.
+/// Renews at `due` and then every third of the TTL, until the session is lost or a renewal is permanently rejected.
 pub(super) async fn keep(shared: &Shared, mut due: Moment) -> LossReason {
     let third = shared.ttl / 3;
     let mut backoff = Backoff::default();
@@ -35,7 +35,7 @@ pub(super) async fn keep(shared: &Shared, mut due: Moment) -> LossReason {
         }
         tried = transport.rotation.generation();
         let timeout = transport.attempt_timeout.min(third).min(valid_until.left());
-        // The attempt ends by its own timer, unless the machine sleeps meanwhile.
+        // The attempt has its own timeout. This one matters only if the machine is suspended meanwhile.
         let renewal = clock::before(Moment::now() + timeout + TICK, renew(shared, timeout)).await;
         match renewal.unwrap_or(Err(FAILED)) {
             Ok((answer, renewed)) => {

@@ -1,4 +1,4 @@
-//! What is known of a session: until when it is ours, what it holds, what was taken from it.
+//! The client's view of a session: how long it is valid, what it holds and what it has lost.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,8 @@ use crate::clock::Moment;
 use crate::lock::Claim;
 use crate::{LossReason, SessionState};
 
-/// Losses that are kept for whoever asks later. A claim that was lost before them is still missing among the holds.
+/// How many losses are kept for later subscribers. An older loss of a claim is still detected by its absence from the
+/// holds.
 const REMEMBERED: usize = 1024;
 
 #[derive(Debug)]
@@ -18,19 +19,19 @@ pub(super) struct Status {
     pub valid_until: Moment,
     /// Why renewals are rejected. Unless a later one is accepted, the session ends with its validity.
     pub refusal: Option<LossReason>,
-    /// What was taken away last, by renewals' own account, in the order in which it was told.
+    /// The most recent losses, in the order in which renewals reported them.
     revoked: VecDeque<Lost>,
-    /// Who is told each loss.
+    /// The subscribers to losses.
     readers: Vec<UnboundedSender<Lost>>,
-    /// Up to which revision losses are told; `None` before the first renewal.
+    /// The revision up to which losses have been reported. `None` before the first renewal.
     pub seen: Option<u64>,
-    /// Our work does not move, by the last renewal's account.
+    /// Whether the last renewal reported the session as stalled.
     pub stalled: bool,
-    /// What the session held, and at which revision the answering node looked.
+    /// The revision at which the responding node read the session's holds, and those holds.
     held: Option<(u64, Vec<Hold>)>,
 }
 
-/// What a claim got: its token, and a revision at which it had it.
+/// A claim's fencing token, and a revision at which the claim was held.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grant {
     pub token: u64,
@@ -55,7 +56,7 @@ impl Status {
         matches!(self.state, SessionState::Lost(_))
     }
 
-    /// Whether that is a change.
+    /// Sets the state unless the session is already lost. Returns whether it changed.
     pub fn set_state(&mut self, state: SessionState) -> bool {
         if self.is_over() || self.state == state {
             return false;
@@ -77,17 +78,17 @@ impl Status {
         }
     }
 
-    /// Take in the answer to a renewal that was sent at `sent`.
+    /// Applies the response to a renewal that was sent at `sent`.
     pub fn renewed(&mut self, sent: Moment, revision: Option<u64>, renewed: SessionRenewed) {
-        // Somebody may have been told of the loss already.
+        // The loss may already have been reported, so it must not be undone.
         if self.loss(None).is_some() {
             return;
         }
         (self.state, self.refusal) = (SessionState::Active, None);
-        // An earlier promise stays a promise.
+        // A renewal never shortens the validity.
         self.valid_until = self.valid_until.max(sent + renewed.valid_for.as_duration());
         self.stalled = renewed.stalled;
-        // A node that lags behind has nothing to say of what comes after it.
+        // A lagging node must not move the position backwards.
         self.seen = self.seen.max(Some(renewed.revision));
         for lost in renewed.lost {
             self.readers.retain(|reader| reader.send(lost.clone()).is_ok());
@@ -96,14 +97,14 @@ impl Status {
             }
             self.revoked.push_back(lost);
         }
-        // A node that lags behind what another one told has nothing new to say.
+        // Ignore the holds from a node that is behind an earlier response.
         let seen = self.held.as_ref().map_or(0, |(revision, _)| *revision);
         if let Some(revision) = revision.filter(|revision| *revision >= seen) {
             self.held = Some((revision, renewed.holds));
         }
     }
 
-    /// Why a claim, or with `None` the session, is lost, if it is.
+    /// Returns why `claim`, or with `None` the session, was lost. Returns `None` if it is still valid.
     pub fn loss(&self, claim: Option<(&Claim, Grant)>) -> Option<LossReason> {
         if let SessionState::Lost(reason) = self.state {
             return Some(reason);
@@ -112,12 +113,12 @@ impl Status {
             return Some(self.refusal.unwrap_or(LossReason::OutOfTime));
         }
         let (claim, Grant { token, revision: granted }) = claim?;
-        // A lock and permits of one name may have one token.
+        // A lock and a semaphore with the same name can have the same token, so compare the resource type too.
         let is = |family: &str, name: &str| {
             family == claim.family.name && coracle_api::name::answers(&claim.name, name)
         };
         let told = self.revoked.iter().any(|lost| is(&lost.family, &lost.name) && lost.token == Some(token));
-        // A node that looked before the grant cannot know of it: absence counts only from there on.
+        // A missing hold counts only if the node read the session at or after the grant's revision.
         let missing = self.held.as_ref().is_some_and(|(revision, holds)| {
             *revision >= granted
                 && !holds.iter().any(|hold| is(&hold.family, &hold.name) && hold.token == token)

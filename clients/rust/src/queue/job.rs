@@ -1,4 +1,4 @@
-//! A delivery that is being worked on: it stays ours as long as it is renewed.
+//! A received queue message, whose delivery is renewed while the application works on it.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use crate::inbox::Batch;
 use crate::transport::POLL;
 use crate::{Error, LossReason, Nack, Update, WatchBuilder};
 
-/// Visibility where neither the receiver nor the message says one.
+/// The visibility timeout to assume if neither the request nor the message has one.
 const VISIBILITY: Duration = Duration::from_secs(30);
 
-/// One message, received. It is renewed in the background until it is settled or dropped; dropped without having been
-/// settled it becomes visible again when its time is over.
+/// A received message. Its visibility timeout is renewed in the background until the job is acknowledged, rejected or
+/// dropped. If it is only dropped, the message is redelivered when the timeout expires.
 #[derive(Debug)]
 pub struct Job {
     queue: Queue,
@@ -28,7 +28,7 @@ pub struct Job {
     /// The revision of the response that delivered it.
     revision: u64,
     lost: watch::Receiver<Option<LossReason>>,
-    /// The end of its visibility, as last renewed.
+    /// When the visibility timeout ends, as of the last renewal.
     until: watch::Receiver<Moment>,
     refusal: watch::Receiver<Option<LossReason>>,
     keeper: Option<AbortHandle>,
@@ -45,7 +45,7 @@ impl Job {
         let (tell, lost) = watch::channel(None);
         let (renewed, until) = watch::channel(since + visibility(&message, asked).unwrap_or_default());
         let (refused, refusal) = watch::channel(None);
-        // With a session it lives with that, and nobody has to renew it here.
+        // A delivery that is attached to a session lasts as long as that session, and needs no renewal here.
         let keeper = match (&message.receipt, visibility(&message, asked)) {
             (Some(receipt), Some(visibility)) => {
                 let keeping =
@@ -63,7 +63,7 @@ impl Job {
         &self.message
     }
 
-    /// The bytes that were sent.
+    /// Returns the message's payload.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.message.value.bytes
@@ -74,8 +74,8 @@ impl Job {
         self.message.receipt.as_deref().unwrap_or_default()
     }
 
-    /// Time for which it is still ours without another renewal; zero once lost. [`Duration::MAX`] if it lives with a
-    /// session instead of a time.
+    /// Returns how long the delivery remains valid without another renewal, or zero if it is lost. Returns
+    /// [`Duration::MAX`] if it is attached to a session instead of a visibility timeout.
     #[must_use]
     pub fn valid_for(&self) -> Duration {
         match self.keeper {
@@ -85,13 +85,15 @@ impl Job {
         }
     }
 
-    /// The reason if the last renewal was rejected with 401 or 403. The delivery is still ours for [`Job::valid_for`].
+    /// Returns the reason if the last renewal was rejected with 401 or 403. The delivery remains valid for
+    /// [`Job::valid_for`].
     #[must_use]
+    #[doc(alias = "rejection")]
     pub fn refusal(&self) -> Option<LossReason> {
         *self.refusal.borrow()
     }
 
-    /// Resolves when the delivery is no longer ours: somebody else may have it by then.
+    /// Resolves when the delivery is lost. Another receiver may have the message by then.
     pub async fn lost(&self) -> LossReason {
         let mut lost = self.lost.clone();
         loop {
@@ -142,18 +144,18 @@ impl Job {
         }
     }
 
-    /// It is done: never delivered again.
+    /// Acknowledges the message, so that it is never delivered again.
     ///
     /// # Errors
-    /// `receipt_stale` if it was no longer ours; see [`Error`].
+    /// `receipt_stale` if the delivery had already ended. See [`Error`] for other failures.
     pub async fn ack(self) -> Result<(), Error> {
         self.queue.ack(vec![self.receipt().to_owned()]).await.map(drop)
     }
 
-    /// Give it back.
+    /// Returns the message to the queue.
     ///
     /// # Errors
-    /// `receipt_stale` if it was no longer ours; see [`Error`].
+    /// `receipt_stale` if the delivery had already ended. See [`Error`] for other failures.
     pub async fn nack(self, nack: &Nack) -> Result<(), Error> {
         self.queue.nack(vec![self.receipt().to_owned()], nack).await.map(drop)
     }
@@ -185,14 +187,14 @@ impl Batch for Received {
     }
 }
 
-/// From a delivery until the message is visible again; `None` if only a session decides that.
+/// Returns the delivery's visibility timeout, or `None` if it ends only with its session.
 fn visibility(message: &Message, asked: Option<Duration>) -> Option<Duration> {
     let until = message.until?.unix_ms();
     let told = message.since.map(|since| until.saturating_sub(since.unix_ms())).filter(|ms| *ms > 0);
     Some(asked.or(told.map(Duration::from_millis)).unwrap_or(VISIBILITY))
 }
 
-/// Renew at every third of the visibility, until it cannot be ours any more; why.
+/// Renews the delivery every third of its visibility timeout until it is lost, and returns the reason.
 async fn keep(
     queue: Queue,
     receipt: String,

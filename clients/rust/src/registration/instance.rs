@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use coracle_api::{Registration as Said, Status};
 
-/// Time to live of an instance that asks for none.
+/// The default TTL of an instance.
 const TTL: Duration = Duration::from_secs(15);
 
-/// What to register: an address, and what callers may want to know.
+/// A service instance to register: its address and its metadata for callers.
 #[derive(Debug, Clone)]
 #[must_use = "an instance is registered by Service::register"]
 pub struct Instance {
@@ -23,25 +23,26 @@ impl Instance {
         Self::from_registration(said)
     }
 
-    /// As the API takes it.
+    /// Creates an instance from an API request body.
     pub fn from_registration(said: Said) -> Self {
         Self { id: None, ttl: TTL, said, give_up_after: Duration::MAX }
     }
 
-    /// Its name, unique in the service; a random one if not given.
+    /// Sets the instance's ID, which must be unique in the service. The default is random.
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.id = Some(id.into());
         self
     }
 
-    /// How long it outlives its last renewal; 15 s if not given.
+    /// Sets how long the instance stays registered after its last renewal. The default is 15 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// How long to keep trying while credentials from a file are rejected; without limit if not given. The registration then
-    /// ends as [`Refused`](crate::RegistrationEnd::Refused). With other credentials it ends at the first rejection.
+    /// Sets how long to keep trying while credentials from a file are rejected. By default there is no limit. The
+    /// registration then ends as [`Refused`](crate::RegistrationEnd::Refused). With other credentials, it ends at the
+    /// first rejection.
     pub fn give_up_after(mut self, limit: Duration) -> Self {
         self.give_up_after = limit;
         self
@@ -57,7 +58,7 @@ impl Instance {
         self
     }
 
-    /// Its share of the traffic, 0 to 1000; 100 if not given.
+    /// Sets the relative share of traffic: 0 to 1000, default 100.
     pub fn weight(mut self, weight: u16) -> Self {
         self.said.weight = Some(weight);
         self
@@ -73,13 +74,13 @@ impl Instance {
         self
     }
 
-    /// Another port, by name.
+    /// Adds a named port.
     pub fn port(mut self, name: impl Into<String>, port: u16) -> Self {
         self.said.ports.insert(name.into(), port);
         self
     }
 
-    /// How it does to begin with; `passing` if not given.
+    /// Sets the initial health status. The default is `passing`.
     pub fn status(mut self, status: Status) -> Self {
         self.said.status = Some(status);
         self

@@ -1,4 +1,4 @@
-//! Durable subscriptions: receive, settle, move.
+//! Durable subscriptions: receiving, acknowledging and seeking.
 
 use std::collections::VecDeque;
 use std::future::IntoFuture;
@@ -18,14 +18,14 @@ use crate::inbox::{Batch, Inbox, Receive};
 use crate::kv::Pending;
 use crate::{Error, Nack};
 
-/// A durable subscription of a topic or pattern.
+/// A handle to a durable subscription of a topic or pattern. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Subscription {
     topic: Topic,
     name: String,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once: see Error")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Subscription {
     pub(super) fn new(topic: Topic, name: String) -> Self {
         Self { topic, name }
@@ -36,7 +36,7 @@ impl Subscription {
         &self.name
     }
 
-    /// Make it, or change its settings: one that exists stays where it is.
+    /// Creates the subscription or replaces its settings. An existing subscription keeps its position.
     pub async fn configure(&self, config: &SubscriptionConfig) -> Result<View, Error> {
         self.topic.client.ask(Call::change(Method::PUT, self.path("")).json(config)?).await
     }
@@ -49,37 +49,38 @@ impl Subscription {
             .await
     }
 
-    /// Where it is, and how far behind.
+    /// Returns the subscription's position and lag.
     pub async fn show(&self) -> Result<View, Error> {
         self.topic.client.ask(Call::get(self.path(""))).await
     }
 
-    /// Forget it.
+    /// Deletes the subscription.
     pub async fn delete(&self) -> Result<Deleted, Error> {
         self.topic.client.ask(Call::change(Method::DELETE, self.path(""))).await
     }
 
-    /// Go to `new`, `first`, `last`, a seq, or a time; what was handed out is forgotten.
+    /// Moves the position to `new`, `first`, `last`, a sequence number or a timestamp. Outstanding deliveries are
+    /// discarded.
     pub async fn seek(&self, to: impl ToString) -> Result<View, Error> {
         self.topic.client.ask(self.inbox().change("seek").query("to", to.to_string())).await
     }
 
-    /// Messages to be received.
+    /// Prepares to receive messages.
     pub fn receive(&self) -> Receive<Self> {
         Receive::new(self.clone())
     }
 
-    /// Acknowledge deliveries by their receipts: for good.
+    /// Acknowledges deliveries by their receipts, so that they are not redelivered.
     pub async fn ack(&self, receipts: Vec<String>) -> Result<SettledMany, Error> {
         self.inbox().ack(receipts).await
     }
 
-    /// Give deliveries back.
+    /// Returns deliveries to the subscription for redelivery.
     pub async fn nack(&self, receipts: Vec<String>, nack: &Nack) -> Result<SettledMany, Error> {
         self.inbox().nack(receipts, nack).await
     }
 
-    /// Keep deliveries so much longer; as long as the subscription has it unless said.
+    /// Restarts the visibility timeout of deliveries. `visibility` defaults to the subscription's setting.
     pub async fn renew(
         &self,
         receipts: Vec<String>,
@@ -98,7 +99,7 @@ impl Subscription {
 }
 
 impl Receive<Subscription> {
-    /// One delivery after the other, without end; the wait is not counted.
+    /// Converts the request into an endless consumer of single deliveries. Any `wait` setting is ignored.
     #[must_use]
     pub fn consume(self) -> Consume {
         Consume {
@@ -133,27 +134,28 @@ impl IntoFuture for Receive<Subscription> {
     }
 }
 
-/// Deliveries one by one. What is acknowledged here goes with the next receive: one entry a batch.
+/// Consumes deliveries one at a time. Acknowledgements are sent with the next receive, so a batch needs one log entry.
 ///
-/// Dropping it acknowledges what is done and gives back what was not handed out, in the background.
+/// Dropping it acknowledges the finished deliveries and requeues the buffered ones, in the background.
 #[derive(Debug)]
+#[doc(alias = "consumer")]
 pub struct Consume {
     receive: Receive<Subscription>,
     ready: VecDeque<TopicDelivery>,
     acks: Vec<String>,
-    /// Shared with a receive whose caller has gone: the server tells a gap only once.
+    /// Shared with cancelled receives, because the server reports a gap only once.
     gap: watch::Sender<Option<Gap>>,
 }
 
-/// Receipts that fit into a query beside the other parameters.
+/// The number of receipts that fit in a query string with the other parameters.
 const ACKS: usize = 50;
 
-/// Receipts that one call settles.
+/// The maximum number of receipts in one ack request.
 const RECEIPTS: usize = 100;
 
 impl Consume {
-    /// The next delivery. A loss on the way is told by [`Consume::gap`]. The future may be dropped, as in a
-    /// `select!`: what is done stays done.
+    /// Returns the next delivery. Check [`Consume::gap`] for lost messages. This is cancel safe: if the future is
+    /// dropped, as in a `select!`, finished deliveries are still acknowledged.
     ///
     /// # Errors
     /// See [`Error`].
@@ -166,7 +168,7 @@ impl Consume {
                 self.flush().await?;
             }
             let mut terms = self.receive.terms.clone();
-            // Whoever waits long for the next message has acknowledged the last one before.
+            // Send pending acknowledgements without a wait, so that a long poll does not delay them.
             if !self.acks.is_empty() {
                 terms.wait = Duration::ZERO;
             }
@@ -175,7 +177,7 @@ impl Consume {
                 move |received: &TopicReceived| gap.send_modify(|gap| *gap = received.gap.or(*gap));
             let result =
                 self.receive.source.inbox().receive(&terms, self.acks.clone(), note_gap.clone()).await;
-            // A refused receive has acknowledged nothing.
+            // A rejected receive acknowledges nothing, so keep the receipts on error.
             let (received, _) = result?;
             self.acks.clear();
             note_gap(&received);
@@ -183,12 +185,12 @@ impl Consume {
         }
     }
 
-    /// It is done: acknowledged with the next receive, or by [`Consume::flush`].
+    /// Marks a delivery as finished. It is acknowledged with the next receive, or by [`Consume::flush`].
     pub fn done(&mut self, delivery: Delivery) {
         self.acks.push(delivery.delivery.receipt);
     }
 
-    /// Acknowledge now what is done.
+    /// Acknowledges the finished deliveries now.
     ///
     /// # Errors
     /// See [`Error`].
@@ -201,12 +203,12 @@ impl Consume {
         Ok(())
     }
 
-    /// Messages that retention took before they were received, since this was asked last.
+    /// Returns and clears the last range of messages that retention removed before they were received.
     pub fn gap(&mut self) -> Option<Gap> {
         self.gap.send_replace(None)
     }
 
-    /// A receipt that came too late is no error of the others: its message comes again.
+    /// Acknowledges deliveries. A stale receipt is not an error, because its message is simply redelivered.
     async fn settle(&self, receipts: Vec<String>) -> Result<(), Error> {
         match self.receive.source.ack(receipts).await {
             Err(error) if error.is_stale_receipt() => Ok(()),
@@ -225,27 +227,27 @@ impl Drop for Consume {
     }
 }
 
-/// A message in our hands.
+/// A message delivered by a subscription. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Delivery {
     subscription: Subscription,
     delivery: TopicDelivery,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "said once: see Error")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Delivery {
     #[must_use]
     pub fn message(&self) -> &TopicMessage {
         &self.delivery.message
     }
 
-    /// The bytes that were published.
+    /// Returns the message's payload.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.delivery.message.value.bytes
     }
 
-    /// 1 the first time.
+    /// Returns how many times the message has been delivered, starting at 1.
     #[must_use]
     pub fn deliveries(&self) -> u64 {
         self.delivery.deliveries
@@ -256,17 +258,17 @@ impl Delivery {
         &self.delivery.receipt
     }
 
-    /// It is done, for good. `receipt_stale` if it was handed out again meanwhile.
+    /// Acknowledges the message. Fails with `receipt_stale` if it has been redelivered in the meantime.
     pub async fn ack(self) -> Result<(), Error> {
         self.subscription.ack(vec![self.delivery.receipt]).await.map(drop)
     }
 
-    /// Give it back.
+    /// Returns the message to the subscription for redelivery.
     pub async fn nack(self, nack: &Nack) -> Result<(), Error> {
         self.subscription.nack(vec![self.delivery.receipt], nack).await.map(drop)
     }
 
-    /// Keep it so much longer.
+    /// Restarts the visibility timeout. `visibility` defaults to the subscription's setting.
     pub async fn renew(&self, visibility: Option<Duration>) -> Result<(), Error> {
         self.subscription.renew(vec![self.delivery.receipt.clone()], visibility).await.map(drop)
     }

@@ -1,9 +1,9 @@
-//! The cluster that a client stays with when its endpoints lead to different ones (ADR 0034).
+//! Keeps a client on one cluster when its endpoints lead to different ones (ADR 0034).
 //!
-//! The first response chooses the cluster. Later requests name it in `Coracle-Cluster`, so a node of another cluster rejects
-//! them without executing them. The client then either tries the next endpoint, or changes to that cluster: at once if it has
-//! a newer epoch, and otherwise only if it has replaced the chosen one at all endpoints. Responses without the header, from
-//! older servers and from proxies, are always accepted.
+//! The first response chooses the cluster. Later requests name it in `Coracle-Cluster`, so a node of another cluster
+//! rejects them without executing them. The client then either tries the next endpoint or switches to that cluster:
+//! immediately if it has a newer epoch, and otherwise only if it has replaced the chosen one at all endpoints.
+//! Responses without the header, from older servers and from proxies, are always accepted.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -18,19 +18,20 @@ const HEADER: HeaderName = HeaderName::from_static(ClusterIdentity::HEADER);
 /// How long the chosen cluster must be gone before the client returns to one it has left, or goes to an older epoch. Behind a
 /// load balancer, one endpoint can lead to both.
 const GONE: Duration = Duration::from_secs(5);
-/// The same before it returns to the cluster that the chosen one had replaced: the restore was undone, or was a trial.
+/// The corresponding time before the client returns to a cluster that the chosen one replaced, as after a restore was
+/// undone or was only a trial.
 const UNDONE: Duration = Duration::from_mins(1);
 /// How many clusters that the client has left are remembered.
 const REMEMBERED: usize = 8;
 
-/// Shared by all transports of one client.
+/// The client's choice of cluster, shared by all its transports.
 #[derive(Debug)]
 pub(crate) struct Affinity(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
     chosen: Option<(ClusterIdentity, HeaderValue)>,
-    /// What each endpoint responded last.
+    /// Which cluster last responded at each endpoint.
     endpoints: Vec<Seen>,
     /// Since when only other clusters have responded.
     missing_since: Option<Instant>,
@@ -43,7 +44,7 @@ struct State {
 enum Seen {
     Nothing,
     Chosen,
-    /// Another cluster, first on this route.
+    /// Another cluster, first seen on this route.
     Other(Route),
 }
 
@@ -108,7 +109,7 @@ impl State {
         verdict
     }
 
-    /// Notes that `other` has responded, and decides whether the client changes to it.
+    /// Records that `other` has responded, and returns whether the client switches to it.
     fn follows(
         &mut self,
         chosen: &ClusterIdentity,
@@ -169,8 +170,8 @@ impl Transport {
             }
             Verdict::Avoided { chosen } => {
                 let detail = format!(
-                    "{url} belongs to another cluster than the one in use: remove it from the endpoints, or stop that \
-                     cluster cluster=\"{identity}\" in_use=\"{chosen}\""
+                    "{url} belongs to a different cluster than the one in use: remove it from the endpoints, or stop \
+                     that cluster cluster=\"{identity}\" in_use=\"{chosen}\""
                 );
                 if self.affinity.state().conflict.replace(detail.clone()).is_none() {
                     self.contact.report(&detail);

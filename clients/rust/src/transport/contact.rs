@@ -1,18 +1,18 @@
-//! Whether asking on is of any use while attempts get to no node.
+//! Decides whether to keep retrying while no attempt reaches a node.
 //!
-//! Where somebody has been before, a node is restarting. Where nobody has ever been, the URL may as well be wrong.
+//! If the client has reached a node before, that node is probably restarting. If it never has, the URL may be wrong.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use super::{Failure, Transport};
 
-/// A node that was started a moment ago has opened its port by then.
+/// The time within which a node that was just started opens its port.
 const GRACE: Duration = Duration::from_millis(500);
-/// The longest pause within it.
+/// The longest delay between attempts during that time.
 const STEP: Duration = Duration::from_millis(100);
 
-/// What a client does until it has reached a node.
+/// Tracks whether the client has ever reached a node, and how it behaves until then.
 #[derive(Debug, Default)]
 pub(crate) struct Contact {
     fails_fast: bool,
@@ -26,7 +26,7 @@ impl Contact {
         Self { fails_fast, tell, ..Self::default() }
     }
 
-    /// For another client of the same nodes.
+    /// Returns a copy for another client of the same nodes.
     pub(crate) fn copy(&self) -> Self {
         Self { is_made: self.is_made().into(), ..Self::new(self.fails_fast, self.tell) }
     }
@@ -35,19 +35,19 @@ impl Contact {
         self.is_made.load(Relaxed)
     }
 
-    /// Whether the caller hears from here that nobody is there, and need not hear of each attempt.
+    /// Returns whether the `on_waiting` callback reports the outage, so that individual attempts need not be reported.
     pub(crate) fn speaks_for_itself(&self) -> bool {
         self.tell.is_some() && !self.is_made()
     }
 
-    /// Passes on why a call does not use an endpoint that responds.
+    /// Reports why a call avoids an endpoint that responds.
     pub(super) fn report(&self, reason: &str) {
         if let Some(tell) = self.tell {
             tell(reason);
         }
     }
 
-    /// An attempt has ended.
+    /// Records the outcome of an attempt.
     pub(super) fn note(&self, failure: Option<&Failure>) {
         if !self.is_made() && !matches!(failure, Some(Failure::Absent { .. } | Failure::Unfit { .. })) {
             self.is_made.store(true, Relaxed);
@@ -55,16 +55,16 @@ impl Contact {
     }
 }
 
-/// The attempts of one call that got to no node, in a row.
+/// The consecutive attempts of one call that reached no node.
 #[derive(Default)]
 pub(crate) struct Misses {
     since: Option<Instant>,
-    /// One for each endpoint at most, the newest last.
+    /// The latest failures, at most one per endpoint, newest last.
     last: Vec<Failure>,
 }
 
 impl Misses {
-    /// The pause before the next attempt, or the failure that ends the call.
+    /// Records a failure. Returns the delay before the next attempt, or the failure that ends the call.
     pub(crate) fn judge(
         &mut self,
         transport: &Transport,
@@ -89,7 +89,7 @@ impl Misses {
         if contact.is_made() {
             return Ok(pause);
         }
-        // Silence may be a name server that answers late.
+        // A connect timeout may only be due to a slow name server.
         let is_silent =
             self.last.iter().any(|failure| matches!(failure, Failure::Absent { is_silent: true, .. }));
         let is_early = self.since.get_or_insert_with(Instant::now).elapsed() < GRACE && !is_silent;

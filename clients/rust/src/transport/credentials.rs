@@ -1,6 +1,6 @@
-//! Who the client says it is: the token of each request, and another one when that is refused.
+//! Authenticates requests with a bearer token, and obtains a new token when the current one is rejected.
 //!
-//! A token goes to the endpoints of its client alone: no redirect is followed, and no proxy is used.
+//! A token is sent only to the client's own endpoints: redirects are not followed, and no proxy is used.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ use crate::clock::Moment;
 /// including those with the right password.
 const PASSWORD_PAUSE: Duration = Duration::from_secs(30);
 
-/// Where tokens come from.
+/// The source of the client's bearer tokens.
 #[derive(Debug, Clone)]
 pub(crate) enum Source {
     Token(Secret),
@@ -29,13 +29,13 @@ pub(crate) enum Source {
     PasswordFile { user: String, file: PathBuf },
 }
 
-/// See the module.
+/// A client's source of credentials and its current bearer token.
 #[derive(Debug)]
 pub(crate) struct Credentials {
     source: Source,
-    /// With the time at which a login is made anew.
+    /// The current token and, for a login, when to log in again.
     token: Mutex<Option<(Secret, Option<Moment>)>>,
-    /// Calls that come together share one login.
+    /// Serializes logins, so that concurrent calls share one.
     turn: tokio::sync::Mutex<LastLogin>,
 }
 
@@ -52,7 +52,9 @@ impl Credentials {
         let mut last = LastLogin::default();
         let token = match &source {
             Source::Token(token) if reqwest::header::HeaderValue::try_from(&token.0).is_err() => {
-                return Err(Error::Invalid("the token holds a line break or a control character".to_owned()));
+                return Err(Error::Invalid(
+                    "the token contains a line break or a control character".to_owned(),
+                ));
             }
             Source::Token(token) => Some(token.clone()),
             Source::File(path) => Some(read(path).map_err(Error::Invalid)?),
@@ -69,7 +71,7 @@ impl Credentials {
         })
     }
 
-    /// Whether a token that is refused may have a successor.
+    /// Returns whether a rejected token can be replaced by reloading a file or logging in.
     pub(crate) fn is_renewable(&self) -> bool {
         !matches!(self.source, Source::Token(_))
     }
@@ -102,16 +104,16 @@ impl Credentials {
 
 fn read(path: &Path) -> Result<Secret, String> {
     let token = std::fs::File::open(path).and_then(Secret::read_token);
-    token.map_err(|error| format!("no token in the file: {error} path={}", path.display()))
+    token.map_err(|error| format!("cannot read the token file: {error} path={}", path.display()))
 }
 
 fn read_password(path: &Path) -> Result<Secret, String> {
     let password = std::fs::File::open(path).and_then(Secret::read);
-    password.map_err(|error| format!("no password in the file: {error} path={}", path.display()))
+    password.map_err(|error| format!("cannot read the password file: {error} path={}", path.display()))
 }
 
 impl Transport {
-    /// The head of the answer to a request that says who we are.
+    /// Sends a request with credentials, and returns the response head. After a 401, retries once with a new token.
     pub(super) async fn proven(
         &self,
         route: Route,
@@ -132,16 +134,17 @@ impl Transport {
         match Box::pin(self.successor(credentials, route, Some(&token))).await {
             Ok(next) if next == token => Ok(response),
             Err(failure) if !failure.retry().0 => Ok(response),
-            // It may have been in the log while it waited, which whoever repeats it must know.
+            // A waiting write may already have been applied. Report that to the retry loop instead of repeating it
+            // here.
             _ if !call.is_read() && !call.wait.is_zero() => Err(Failure::Broken {
-                detail: "the token has ended during a wait".to_owned(),
+                detail: "the token became invalid during a wait".to_owned(),
                 effect: Effect::Unknown,
             }),
             next => self.head(route, spare.bearer_auth(next?.0)).await,
         }
     }
 
-    /// The token to use in the place of one that was `refused`, or of none. It may be the same.
+    /// Obtains a token to replace the `rejected` one, or the first token. The result may be the same token.
     async fn successor(
         &self,
         credentials: &Credentials,
@@ -154,7 +157,7 @@ impl Transport {
         }
         let (token, until) = match &credentials.source {
             Source::Token(token) => (token.clone(), None),
-            // It may be in the middle of being replaced.
+            // The file may be in the middle of being replaced.
             Source::File(path) => (read(path).ok().or_else(|| refused.cloned()).unwrap_or_default(), None),
             Source::Password(login) => self.login_token(route, login).await?,
             Source::PasswordFile { user, file } => {
@@ -185,7 +188,7 @@ impl Transport {
         let late = |_| Err(timed_out(self.routes.endpoint(route), patience));
         let done = tokio::time::timeout(patience, self.log_in(route, login)).await.unwrap_or_else(late);
         let LoggedIn { token, valid_for } = done.map_err(without_effect)?;
-        // No wait begins with a token that ends before it.
+        // Log in again early, so that a wait does not start with a token that is about to expire.
         Ok((token, Some(sent + valid_for.as_duration() / 10 * 9)))
     }
 
@@ -195,13 +198,13 @@ impl Transport {
         let (_, request) = self.build(&call).map_err(unfit)?;
         let (.., body) = receive(self.head(route, request).await?).await?;
         let strange =
-            || coracle_api::Problem::new(Code::Unauthenticated, "the answer to a login has no token");
+            || coracle_api::Problem::new(Code::Unauthenticated, "the login response contains no token");
         serde_json::from_slice(&body)
             .map_err(|_| Failure::Problem { problem: Box::new(strange()), retry_after: None })
     }
 }
 
-/// Whatever has become of a login, the call that it was for has not been sent.
+/// Clears the effect of a failed login, because the call that needed the login has not been sent.
 fn without_effect(mut failure: Failure) -> Failure {
     match &mut failure {
         Failure::Problem { problem, .. } => problem.effect = Effect::None,

@@ -1,4 +1,4 @@
-//! One failed attempt, and what follows from it.
+//! Classifies failed attempts, and decides whether to retry them.
 
 use std::time::Duration;
 
@@ -10,23 +10,23 @@ use crate::Error;
 /// One failed attempt.
 #[derive(Debug, Clone)]
 pub(crate) enum Failure {
-    /// The node answered with a problem, perhaps with `Retry-After`.
+    /// The node returned an error response, possibly with `Retry-After`.
     Problem { problem: Box<Problem>, retry_after: Option<Duration> },
-    /// No whole answer.
+    /// No complete response arrived.
     Broken { detail: String, effect: Effect },
-    /// No connection: it was refused, the name is unknown, or all was silent.
+    /// No connection was established: it was refused or timed out, or the name did not resolve.
     Absent { detail: String, is_silent: bool },
-    /// Certificates, scheme or port do not fit: the same every time.
+    /// The certificates, scheme or port are wrong, so every attempt will fail in the same way.
     Unfit { detail: String, is_tls: bool },
 }
 
 impl Failure {
-    /// Whether another attempt makes sense, and whether it should go to another node.
+    /// Returns whether to retry, and whether to fail over to another node.
     pub(super) fn retry(&self) -> (bool, bool) {
         match self {
             Failure::Broken { .. } | Failure::Absent { .. } | Failure::Unfit { .. } => (true, true),
             Failure::Problem { problem, .. } => match problem.retry {
-                // A node that was cut off a moment ago does not know it yet, and waits for its leader in vain.
+                // A node that was just partitioned does not know it yet, and times out waiting for its leader.
                 Retry::SameRequest => (true, problem.code == Code::CommitTimeout),
                 Retry::OtherNode => (true, true),
                 Retry::Never | Retry::AfterReread | Retry::AfterChange => (false, false),
@@ -44,8 +44,8 @@ impl Failure {
         matches!(self, Failure::Unfit { is_tls: true, .. }) || self.code() == Some(Code::Unauthenticated)
     }
 
-    /// Whether it comes from the log, which knows all attempts under one key. What a node or a proxy refuses at its door
-    /// says nothing of the attempts before.
+    /// Returns whether the error comes from the state machine, which knows all attempts with the same idempotency key.
+    /// An error from a node's middleware or a proxy says nothing about earlier attempts.
     pub(super) fn is_of_the_log(&self) -> bool {
         let Failure::Problem { problem, .. } = self else { return false };
         match problem.code {
@@ -54,7 +54,8 @@ impl Failure {
         }
     }
 
-    /// Up to when keys are forgotten, if that is why the call was refused.
+    /// If the idempotency key was rejected as expired, returns the time (Unix milliseconds) up to which keys have
+    /// expired.
     pub(super) fn forgotten(&self) -> Option<u64> {
         let Failure::Problem { problem, .. } = self else { return None };
         let until =
@@ -79,14 +80,14 @@ impl Failure {
         }
     }
 
-    /// As the end of a call. `effect` covers all its attempts.
+    /// Converts the failure into the call's final error. `effect` covers all its attempts.
     pub(crate) fn into_error(self, effect: Effect) -> Error {
         match self {
             Failure::Problem { mut problem, .. } => {
                 problem.effect = effect;
                 Error::Problem(problem)
             }
-            // These two errors promise that nothing has happened.
+            // These two errors imply that the call had no effect.
             Failure::Unfit { detail, is_tls: true } if effect == Effect::None => Error::Tls(detail),
             Failure::Unfit { detail, is_tls: false } if effect == Effect::None => Error::Invalid(detail),
             other => Error::Unreachable { detail: other.detail(), effect },
@@ -98,31 +99,32 @@ fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn std::error::Erro
     std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source())
 }
 
-/// A request may have arrived, and its answer has not.
+/// Returns the failure for a request that may have arrived, but whose response did not.
 pub(super) fn broken(error: &reqwest::Error) -> Failure {
     let causes: Vec<String> = causes(error).map(ToString::to_string).collect();
     Failure::Broken { detail: causes.join(": "), effect: Effect::Unknown }
 }
 
-/// Whether a connection had ended before the request was put on it. hyper has only these words for it, and drops the cause.
+/// Returns whether the connection closed before the request was written. hyper drops the cause and exposes only these
+/// texts.
 pub(super) fn is_unsent(error: &reqwest::Error) -> bool {
     causes(error).any(|cause| matches!(&*cause.to_string(), "client error (Canceled)" | "channel closed"))
 }
 
-/// TLS with the endpoint `url` fails, and will again.
+/// Returns the failure for a permanent TLS error with the endpoint `url`.
 pub(super) fn unfit(refusal: &Refusal, url: &str) -> Failure {
     let advice = match refusal {
-        Refusal::NoTls => ": write http://",
-        Refusal::Foreign => ": name its authority, or itself, with --cacert (`ca_file` in Rust)",
+        Refusal::NoTls => ": use http://",
+        Refusal::Foreign => ": pass its CA or the certificate itself with --cacert (`ca_file` in Rust)",
         Refusal::Ours(_) => {
-            ": give one that it takes with --cert and --key (`cert_file`, `key_file` in Rust)"
+            ": pass a certificate that it accepts with --cert and --key (`cert_file`, `key_file` in Rust)"
         }
         Refusal::PeerPort | Refusal::Theirs(_) => "",
     };
     Failure::Unfit { detail: format!("{url}: {refusal}{advice}"), is_tls: true }
 }
 
-/// Not even the head of an answer has come from the endpoint `url`.
+/// Classifies an error that occurred before any response head arrived from the endpoint `url`.
 pub(super) fn unanswered(error: &reqwest::Error, url: &str, was_reached: bool) -> Failure {
     let cause = causes(error).last().unwrap_or(error);
     if let Some(refusal) = Refusal::of(error) {
@@ -133,33 +135,31 @@ pub(super) fn unanswered(error: &reqwest::Error, url: &str, was_reached: bool) -
             is_tls: false,
         }
     } else if error.is_connect() {
-        // Only while connecting is it sure that nothing was sent.
+        // Only a connect error guarantees that nothing was sent.
         let is_refused =
             cause.downcast_ref().map(std::io::Error::kind) == Some(std::io::ErrorKind::ConnectionRefused);
         let detail = if error.is_timeout() {
-            format!("{url} is silent: is the address right, and no firewall between?")
+            format!("connecting to {url} timed out: check the address and any firewall")
         } else if !is_refused {
             format!("{url} cannot be reached: {cause}")
         } else if was_reached {
-            format!("nobody listens at {url} (connection refused)")
+            format!("nothing is listening at {url} (connection refused)")
         } else if error.url().is_some_and(|url| url.port().is_none()) {
-            format!(
-                "nobody listens at {url} (connection refused): add the port, 7070 if nobody has changed it"
-            )
+            format!("nothing is listening at {url} (connection refused): add the port, 7070 by default")
         } else {
             format!(
-                "nobody listens at {url} (connection refused): start a node with `coracle serve`, or correct the URL"
+                "nothing is listening at {url} (connection refused): start a node with `coracle serve`, or correct the URL"
             )
         };
         Failure::Absent { detail, is_silent: error.is_timeout() }
     } else if is_unsent(error) {
         Failure::Broken {
-            detail: format!("{url} has closed the connection before the request"),
+            detail: format!("{url} closed the connection before the request was sent"),
             effect: Effect::None,
         }
     } else if !was_reached && cause.to_string().starts_with("invalid HTTP version") {
         Failure::Unfit {
-            detail: format!("what answers is not HTTP: correct the port, or write https:// url={url}"),
+            detail: format!("the response is not HTTP: correct the port, or use https:// url={url}"),
             is_tls: false,
         }
     } else {
@@ -170,7 +170,7 @@ pub(super) fn unanswered(error: &reqwest::Error, url: &str, was_reached: bool) -
 pub(super) fn timed_out(endpoint: &str, timeout: Duration) -> Failure {
     let after = coracle_api::Span::from(timeout);
     Failure::Broken {
-        detail: format!("no answer after={after} endpoint={endpoint}"),
+        detail: format!("no response after={after} endpoint={endpoint}"),
         effect: Effect::Unknown,
     }
 }

@@ -1,7 +1,8 @@
-//! Hedged attempts, for renewals: beside one that stays unanswered, another is made on the next route.
+//! Hedged requests for renewals: while one attempt is unanswered, another starts on the next route.
 //!
-//! A silent node cannot be told from a slow one. To wait for it uses up the ttl; to cut each attempt short would never get an
-//! answer from a cluster that is slow everywhere. So the earlier attempts go on, and the first answer counts.
+//! An unresponsive node cannot be distinguished from a slow one. Waiting for it would use up the TTL, but aborting each
+//! attempt early would never succeed on a cluster that is slow everywhere. So earlier attempts continue, and the first
+//! response wins.
 
 use std::time::Duration;
 
@@ -12,14 +13,15 @@ use super::{Answer, Failure, Transport};
 use crate::Error;
 use crate::call::Call;
 
-/// So many begin within the second third of the ttl. In the last third a holder stops its work.
+/// The number of attempts that start within the second third of the TTL. In the last third, a holder stops its work.
 const ATTEMPTS: u32 = 4;
 
-/// A healthy node may take so long, however short the ttl is.
+/// The minimum delay between attempts, because a healthy node can take this long however short the TTL is.
 const LEAST_PATIENCE: Duration = Duration::from_millis(250);
 
 impl Transport {
-    /// Renew something that lasts for `ttl`. Fails when all attempts that were begun have failed, after `timeout` at most.
+    /// Sends a renewal for an object that lasts for `ttl`. Fails once all started attempts have failed, at most after
+    /// `timeout`.
     pub(crate) async fn hedged(
         &self,
         call: &Call,

@@ -1,7 +1,7 @@
-//! The way to the cluster that is in use: one endpoint, and connections to it.
+//! Tracks the current route to the cluster: one endpoint and the connections to it.
 //!
-//! Everybody stays on it until it fails. Then its connections are dropped with it, even if there is no other endpoint: a
-//! balancer chooses a node for each connection, not for each request.
+//! All calls use the current route until it fails. Its connections are then dropped, even if there is no other
+//! endpoint, because a load balancer chooses a node per connection rather than per request.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,20 +17,20 @@ use crate::call::Call;
 use crate::names::Names;
 use crate::tls::Tls;
 
-/// How many routes were left before this one.
+/// Identifies a route by the number of failovers that preceded it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Route(usize);
 
 impl Route {
-    /// Its position among so many endpoints.
+    /// Returns the index of this route's endpoint, given the number of endpoints.
     pub(super) fn index(self, endpoints: usize) -> usize {
         self.0 % endpoints
     }
 }
 
-/// See the module.
+/// A client's endpoints, and the connection pools of the current route.
 pub(crate) struct Routes {
-    /// Base URLs without a slash at the end; at least one.
+    /// The base URLs, without trailing slashes. There is at least one.
     pub(crate) endpoints: Vec<String>,
     tls: Mutex<Tls>,
     names: Arc<Names>,
@@ -38,12 +38,13 @@ pub(crate) struct Routes {
     current: Mutex<Current>,
 }
 
-/// Pools of connections are made when they are needed.
+/// The current route. Its connection pools are created on first use.
 #[derive(Default)]
 struct Current {
     route: Route,
     calls: Option<reqwest::Client>,
-    /// With HTTP/2 waits can take all streams of a connection, and unread watches all of its window.
+    /// Renewals have their own pool, because long polls can use all streams of an HTTP/2 connection, and unread watches
+    /// can fill its flow-control window.
     renewals: Option<reqwest::Client>,
 }
 
@@ -66,14 +67,14 @@ impl Routes {
         self.current().route
     }
 
-    /// The same route, without its connections.
+    /// Returns a copy on the same route, without its connections.
     pub(super) fn apart(&self) -> Self {
         let apart = Self::new(self.endpoints.clone(), self.tls().clone(), self.connect_timeout);
         apart.current().route = self.in_use();
         apart
     }
 
-    /// The route in use, and its connections for this kind of call.
+    /// Returns the current route and its connection pool for this kind of call.
     pub(super) fn take(&self, call: &Call) -> Result<(Route, reqwest::Client), Error> {
         let Current { route, calls, renewals } = &mut *self.current();
         let pool = match if call.is_renewal() { renewals } else { calls } {
@@ -83,7 +84,8 @@ impl Routes {
         Ok((*route, pool.clone()))
     }
 
-    /// Go on with the next endpoint and new connections, unless somebody already left this route. Calls under way go on.
+    /// Switches to the next endpoint with new connections, unless another call has already failed over from `route`.
+    /// Calls in progress continue.
     pub(crate) fn leave(&self, route: Route) {
         let mut current = self.current();
         if current.route == route {
@@ -91,7 +93,8 @@ impl Routes {
         }
     }
 
-    /// What an endpoint has against our certificate. TLS 1.3 says it after the handshake, so shake hands and listen.
+    /// Finds out why an endpoint rejects the client certificate. TLS 1.3 sends the alert after the handshake, so this
+    /// connects and then reads.
     pub(super) async fn objection(&self, route: Route) -> Option<Refusal> {
         let url = url::Url::parse(self.endpoint(route)).ok().filter(|url| url.scheme() == "https")?;
         let (host, port) = (url.host_str()?.trim_matches(['[', ']']), url.port_or_known_default()?);
@@ -100,7 +103,7 @@ impl Routes {
         let listen = async {
             let tcp = TcpStream::connect((host, port)).await?;
             let mut stream = connector.connect(name, tcp).await?;
-            // Whoever has no objection hangs up then. Who has one may have already.
+            // A server that accepts the certificate closes in response. One that rejects it may already have closed.
             let _ = stream.shutdown().await;
             stream.read(&mut [0]).await
         };
@@ -140,16 +143,16 @@ impl Routes {
             .dns_resolver(self.names.clone())
             .connect_timeout(self.connect_timeout)
             .redirect(reqwest::redirect::Policy::none())
-            // Retrying is ours: only here is it known what is idempotent.
+            // Retry in this crate only, where it is known which calls are idempotent.
             .retry(reqwest::retry::never())
-            // A proxy between a service and its coordination would be one more thing to fail.
+            // A proxy between a service and its coordination cluster would be one more point of failure.
             .no_proxy()
-            // A node gives up a wait during an outage of the network, and only a probe finds that out afterwards.
+            // A node abandons a long poll during a network outage. Only a keep-alive probe detects that afterwards.
             .tcp_keepalive(Duration::from_secs(5))
             .tcp_keepalive_interval(Duration::from_secs(2))
             .http2_keep_alive_interval(Duration::from_secs(5))
             .http2_keep_alive_timeout(Duration::from_secs(5))
-            // To a bare 0.1.0 a node answers without `exact_base64`.
+            // The suffix matters: a node omits `exact_base64` for a user agent of plain 0.1.0.
             .user_agent(concat!("coracle-client/", env!("CARGO_PKG_VERSION"), " (2)"))
             .build()
             .map_err(|error| Error::Tls(error.to_string()))

@@ -1,4 +1,4 @@
-//! Tokens and logins on calls and streams; refusals and limits.
+//! Tests tokens and logins on calls and streams, and the handling of 401, 403 and 429 responses.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ fn builder(server: &Fake) -> Builder {
     Coracle::builder().endpoints([&server.url])
 }
 
-/// `GET /path` of all whose paths begin so, sorted.
+/// Returns the documented operations under `prefix`, such as `GET /path`, sorted.
 fn operations(prefix: &str) -> Vec<String> {
     let paths = DOCUMENT["paths"].as_object().unwrap().iter().filter(|(path, _)| path.starts_with(prefix));
     let mut all = Vec::new();

@@ -1,5 +1,5 @@
-//! Every call of the handles, made once: that a server knows its path, its method and its parameters is checked against
-//! the document by the scripted server itself.
+//! Makes every call of the client's handles once. The fake server checks each path, method and parameter against the
+//! OpenAPI document.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use crate::sessions::ID;
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn refusing() -> (Fake, Coracle) {
-    // No is an answer to anything: what is asked is the point here.
+    // Reject everything: only the requests matter here.
     let server = Fake::start(|_| Reply::problem(Code::QueueNotFound)).await;
     let client = Coracle::builder().endpoints([server.url.as_str()]).deadline(SECOND).build().unwrap();
     (server, client)
 }
 
-/// Await each call, whatever it answers.
+/// Awaits each call and ignores its result.
 macro_rules! each {
     ($($call:expr),* $(,)?) => { $(assert!($call.await.is_err(), stringify!($call));)* };
 }

@@ -1,4 +1,4 @@
-//! Permits and leadership: waits that go on elsewhere, what is said as the leader, losses.
+//! Tests semaphores and elections: waits that fail over, the leader's value, and losses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,7 @@ use coracle_client::{ClaimGuard, Coracle, Error, LossReason};
 use crate::fake::{Fake, Reply, Request, nobody};
 use crate::sessions::{ID, renewed, sessions};
 
-/// Nothing here takes longer.
+/// The timeout for any step of these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn client(endpoints: &[&str]) -> Coracle {
@@ -34,7 +34,7 @@ fn elected() -> Reply {
     Reply::json(200, format!(r#"{{"leader":"{ID}","session":"{ID}","token":811,"valid_for":"900ms"}}"#))
 }
 
-/// Sessions whose renewals `renew` answers; the n-th claim as `claim` says; what is given back is taken.
+/// Scripts a server: `renew` answers renewals, `claim` answers the n-th claim, and releases succeed.
 fn server(
     renew: impl FnMut() -> Reply + Send + 'static,
     claim: impl Fn(usize) -> Reply + Send + 'static,
@@ -137,7 +137,7 @@ async fn a_term_that_somebody_else_has_by_now_is_told_as_lost() {
     assert!(matches!(error, Error::ClaimLost { reason: LossReason::Revoked, .. }), "{error:?}");
 }
 
-/// Lead, or hold permits, with renewals answered as `renew` says.
+/// Acquires leadership or permits from a server whose renewals `renew` answers.
 async fn held(election: bool, renew: impl FnMut() -> Reply + Send + 'static) -> (Fake, ClaimGuard) {
     let server = Fake::start(server(renew, move |_| if election { elected() } else { permits() })).await;
     let client = client(&[&server.url]);
@@ -172,7 +172,7 @@ async fn losses_cancel_what_runs_under_the_claim() {
 
 #[tokio::test]
 async fn another_claim_of_that_name_and_token_is_another() {
-    // A session that ends hands a lock and permits of one name on in one entry: they have one token.
+    // An ending session passes on a lock and a semaphore of the same name in one log entry, so they share a token.
     let told = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&told);
     let renew = move || {
@@ -193,7 +193,7 @@ async fn another_claim_of_that_name_and_token_is_another() {
 
 #[tokio::test]
 async fn a_hold_that_is_missing_is_lost_although_its_token_is_ahead_of_the_revisions() {
-    // Many were granted in one entry, each with a token of its own.
+    // Several claims were granted in one log entry, each with its own token.
     let granted = |_| {
         let body = format!(r#"{{"session":"{ID}","token":2000,"valid_for":"900ms","permits":1}}"#);
         Reply::json(200, body).header("coracle-revision", "811")

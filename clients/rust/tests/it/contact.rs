@@ -1,4 +1,4 @@
-//! What fails at once, and what is waited for.
+//! Tests which connection failures end a call immediately, and which are retried.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,7 +11,7 @@ use tokio::net::TcpSocket;
 
 use crate::fake::{Fake, Reply, Request, serve, until};
 
-/// A port that stays ours while nobody listens, and a client of it that has no deadline.
+/// Returns a reserved port that is not listening, and a client builder for it without a deadline.
 fn closed() -> (TcpSocket, Builder) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();

@@ -1,4 +1,4 @@
-//! The OpenAPI document as the judge of what the client sends: no path, method or parameter that no server takes.
+//! Validates the client's requests against the OpenAPI document: every path, method and parameter must be in it.
 
 use std::sync::LazyLock;
 
@@ -9,11 +9,11 @@ pub static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
 });
 
-/// What is wrong with a request, if anything is.
+/// Returns why the request does not match the document, if it does not.
 pub fn fault(method: &str, target: &str) -> Option<String> {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let paths = DOCUMENT["paths"].as_object().unwrap();
-    // A word of its own goes before a name: `/v1/x/all` before `/v1/x/{name}`.
+    // A literal segment takes precedence over a parameter: `/v1/x/all` over `/v1/x/{name}`.
     let best =
         paths.iter().filter(|(template, _)| fits(template, path)).min_by_key(|(t, _)| t.matches('{').count());
     let Some((template, methods)) = best else { return Some(format!("no such path: {path}")) };
@@ -47,7 +47,7 @@ fn resolved(parameter: &Value) -> &Value {
 }
 
 fn fits(template: &str, path: &str) -> bool {
-    // Keys have slashes of their own.
+    // Keys can contain slashes.
     if template == "/v1/kv/{key}" {
         return path.len() > "/v1/kv/".len() && path.starts_with("/v1/kv/");
     }

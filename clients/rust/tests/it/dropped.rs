@@ -1,4 +1,4 @@
-//! Calls that are given up half-way: what they may have done is undone, and nothing else.
+//! Tests cancelled calls: the client undoes their possible effects, and nothing else.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::sessions::ID;
 
 const NAME: &str = "coracle-claim";
 
-/// A server that grants everything and records names, unless `script` has another answer.
+/// Starts a server that grants every claim and records its name, unless `script` returns another reply.
 async fn start(mut script: impl FnMut(&Request) -> Option<Reply> + Send + 'static) -> (Fake, Coracle) {
     let server = Fake::start(move |request| {
         script(request).unwrap_or_else(|| match request.header(NAME) {
@@ -39,14 +39,14 @@ fn granted(request: &Request) -> Reply {
     Reply::json(200, body)
 }
 
-/// The first request whose line has this in it, once there is one.
+/// Waits for the first request whose request line contains the given text.
 async fn request(server: &Fake, part: &str) -> Request {
     let find = || server.seen().into_iter().find(|request| request.line().contains(part));
     until(part, || find().is_some()).await;
     find().unwrap()
 }
 
-/// Drop a call when its request has arrived; the name of its claim.
+/// Drops a call once its request has arrived, and returns its claim name.
 async fn give_up(server: &Fake, part: &str, call: impl Future) -> String {
     tokio::select! {
         _ = call => panic!("it is not answered"),

@@ -13,7 +13,7 @@ use crate::document::fault;
 pub struct Request {
     pub method: String,
     pub target: String,
-    /// Names in lower case.
+    /// The headers, with lower-case names.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
@@ -34,14 +34,14 @@ pub enum Reply {
         headers: Vec<(String, String)>,
         body: String,
     },
-    /// Chunks of a stream; then the connection is cut, or kept silent.
+    /// Stream these chunks, then close the connection or leave it idle.
     Stream {
         chunks: Vec<String>,
         then: Then,
     },
-    /// Close the connection without a word.
+    /// Close the connection without a response.
     Cut,
-    /// Never answer.
+    /// Never respond.
     Hang,
 }
 
@@ -76,7 +76,7 @@ pub struct Fake {
 }
 
 impl Drop for Fake {
-    /// Whatever the script answers, a server of ours would have to take what was asked.
+    /// Checks that a real server would accept every request, regardless of the script's replies.
     fn drop(&mut self) {
         turn_away(self.port.try_clone().unwrap());
         if !std::thread::panicking() {
@@ -87,8 +87,8 @@ impl Drop for Fake {
     }
 }
 
-/// Say no to what the client still gives back when the test's runtime ends. It would wait for an answer otherwise, or find
-/// the server of another test at this port.
+/// Rejects the cleanup calls that the client sends when the test's runtime shuts down. Otherwise they would wait for a
+/// response, or reach another test's server on this port.
 fn turn_away(port: std::net::TcpListener) {
     let script: Script = Arc::new(Mutex::new(|_: &Request| Reply::json(404, "")));
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -108,7 +108,7 @@ async fn accept(port: std::net::TcpListener, script: Script, seen: Arc<Mutex<Vec
 type Script = Arc<Mutex<dyn FnMut(&Request) -> Reply + Send>>;
 
 impl Fake {
-    /// A server that answers each request with what `script` says.
+    /// Starts a server that answers each request with the reply from `script`.
     pub async fn start(script: impl FnMut(&Request) -> Reply + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -119,7 +119,7 @@ impl Fake {
         Self { url, port, seen }
     }
 
-    /// Every request so far.
+    /// Returns all requests received so far.
     pub fn seen(&self) -> Vec<Request> {
         self.seen.lock().unwrap().clone()
     }
@@ -129,7 +129,7 @@ impl Fake {
     }
 }
 
-/// Wait for a condition.
+/// Waits until a condition is true.
 pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let end = std::time::Instant::now() + Duration::from_secs(20);
     while !holds() {
@@ -138,7 +138,7 @@ pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// An address where nobody listens.
+/// Returns an address at which nothing is listening.
 pub async fn nobody() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     format!("http://{}", listener.local_addr().unwrap())

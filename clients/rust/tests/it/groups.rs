@@ -1,4 +1,4 @@
-//! Membership of a group: it heals, with what was said last; and when it does not.
+//! Tests group membership: rejoining with the latest value after a loss, and the cases that end it permanently.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use coracle_client::{Coracle, Membership};
 
 use crate::fake::{Fake, Reply, Request, until};
 
-/// Nothing here takes longer.
+/// The timeout for any step of these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn client(server: &Fake) -> Coracle {
@@ -20,15 +20,15 @@ fn client(server: &Fake) -> Coracle {
         .unwrap()
 }
 
-/// What the server is to say; each test changes it as it goes on.
+/// Controls the server's replies. Each test changes it as it runs.
 #[derive(Default)]
 struct Says {
-    /// Sessions opened so far, and how many of the next openings fail.
+    /// The number of sessions opened so far, and how many of the next opens fail.
     opened: u64,
     refusals: u64,
     /// The session that has expired.
     expired: Option<String>,
-    /// Members of renewals: what was lost.
+    /// The JSON fields with which renewals report losses.
     lost: String,
 }
 
@@ -73,7 +73,7 @@ async fn joined(server: &Fake) -> Membership {
     join.start().await.unwrap()
 }
 
-/// Where and what it joined with, in turn.
+/// Returns the target and body of each join request, in order.
 fn puts(server: &Fake) -> Vec<(String, String)> {
     let puts = server.seen().into_iter().filter(|request| request.method == "PUT");
     puts.map(|request| (request.target.clone(), String::from_utf8(request.body).unwrap())).collect()
@@ -114,7 +114,7 @@ async fn a_member_whose_session_is_lost_comes_back_with_what_it_said_last() {
     {
         let mut says = says.lock().unwrap();
         says.expired = Some(id(1));
-        // And it takes some attempts.
+        // Rejoining takes several attempts.
         says.refusals = 2;
     }
     let out = tokio::time::timeout(PATIENCE, changes.wait_for(Option::is_none)).await;
@@ -123,7 +123,7 @@ async fn a_member_whose_session_is_lost_comes_back_with_what_it_said_last() {
     assert!(back.expect("it comes back").is_ok());
     assert_eq!(member.joined().map(|joined| joined.view), Some(2), "with another session");
     assert_eq!(puts(&server).last().unwrap(), &(at(2, "&progress=70"), "10.0.0.7".to_owned()));
-    // And goes on: what is said now is said with the new session, which is the one to end.
+    // Later updates use the new session, which is also the one that gets closed.
     member.say("10.0.0.9");
     until("it is told", || puts(&server).last().unwrap().1 == "10.0.0.9").await;
     member.leave().await.unwrap();
@@ -135,7 +135,7 @@ async fn a_member_that_somebody_took_out_stays_out() {
     for reason in ["removed", "taken"] {
         let (server, says) = start().await;
         let member = joined(&server).await;
-        // What becomes of others is nothing to it.
+        // The removal of other members does not affect this one.
         let lost = |name: &str, item: &str| {
             format!(
                 r#"{{"family":"groups","name":"{name}","item":"{item}","reason":"{reason}","revision":7}}"#

@@ -1,4 +1,4 @@
-//! Locks: waiting across nodes, running under a lock, losing it.
+//! Tests locks: waiting across nodes, running a block under a lock, and losing a lock.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -27,7 +27,7 @@ fn waiting() -> Reply {
     Reply::json(202, format!(r#"{{"session":"{ID}","position":2,"valid_for":"900ms","blockers":[]}}"#))
 }
 
-/// Sessions whose renewals `renew` answers, and locks whose acquires `acquire` answers.
+/// Scripts a server: `renew` answers session renewals, and `acquire` answers lock requests.
 fn locks(
     renew: impl FnMut() -> Reply + Send + 'static,
     mut acquire: impl FnMut() -> Reply + Send + 'static,
@@ -140,7 +140,7 @@ async fn a_block_under_a_lock_runs_to_its_end() {
     assert_eq!(error.to_string(), "invalid call: mine");
 }
 
-/// Runs a block that never ends and answers how it ended, and whether it was cancelled.
+/// Runs an endless block under a lock. Returns the result and whether the block was cancelled.
 async fn run_until_lost(renew: impl FnMut() -> Reply + Send + 'static) -> (Error, bool) {
     struct Cancelled(Arc<AtomicBool>);
     impl Drop for Cancelled {
@@ -177,7 +177,7 @@ async fn a_block_is_cancelled_when_the_lock_is_lost() {
     assert!(matches!(error, Error::ClaimLost { reason: LossReason::Revoked, .. }), "{error:?}");
     assert!(cancelled);
 
-    // A node that looked at revision 810 cannot have seen the grant at 811; one at 812 must have.
+    // A node that read at revision 810 cannot have seen the grant at 811, but one at 812 must have.
     let mut revision = 808;
     let renew = move || {
         revision += 2;

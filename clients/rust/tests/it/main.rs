@@ -1,4 +1,4 @@
-//! The client against scripted servers: what it sends, when it repeats, what it tells its caller.
+//! Tests the client against scripted servers: what it sends, when it retries, and what it returns.
 
 mod access;
 mod calls;

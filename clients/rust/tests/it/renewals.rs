@@ -1,4 +1,4 @@
-//! Renewals at a node that has fallen silent: another node is asked while the first attempt goes on.
+//! Tests hedged renewals: if a node does not respond, another is tried while the first attempt continues.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use futures::StreamExt;
 use crate::fake::{Fake, Reply, Request, until};
 use crate::sessions::ID;
 
-/// Everything lasts for six seconds.
+/// Answers with a TTL or visibility timeout of six seconds for everything.
 fn answer(request: &Request) -> Reply {
     let session =
         format!(r#"{{"id":"{ID}","ttl":"6s","valid_for":"6s","state":"active","holds":[],"revision":1}}"#);
@@ -24,7 +24,7 @@ fn answer(request: &Request) -> Reply {
     Reply::json(200, body)
 }
 
-/// A client whose first node answers no renewal, and a wait for two renewals at the second.
+/// Returns a client whose first node ignores renewals, and a future that waits for two renewals at the second node.
 async fn start() -> (Coracle, impl Future<Output = ()>) {
     let silent =
         Fake::start(|request| if request.target.contains("/renew") { Reply::Hang } else { answer(request) })

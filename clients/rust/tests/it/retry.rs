@@ -1,4 +1,4 @@
-//! When a call is repeated, where, and with which key.
+//! Tests when a call is retried, on which node, and with which idempotency key.
 
 use std::time::{Duration, Instant};
 
@@ -107,7 +107,7 @@ async fn the_deadline_ends_it_and_the_effect_is_told_honestly() {
     let error = short(&server.url).kv().put("a", "1").await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { effect: Effect::Unknown, .. }), "{error:?}");
 
-    // The last answer says "nothing happened", but an earlier attempt may have got through.
+    // The last response reports no effect, but an earlier attempt may have been applied.
     let mut first = true;
     let server =
         Fake::start(
@@ -117,7 +117,7 @@ async fn the_deadline_ends_it_and_the_effect_is_told_honestly() {
     let error = short(&server.url).kv().put("a", "1").await.unwrap_err();
     assert_eq!((error.code(), error.effect()), (Some(Code::NoLeader), Effect::Unknown));
 
-    // The last attempt has less time than an answer takes: what was told before says why.
+    // The last attempt has too little time for a response, so the previous error is reported.
     let mut first = true;
     let slow = move |_: &crate::fake::Request| {
         if std::mem::take(&mut first) { Reply::problem(Code::NoLeader) } else { Reply::Hang }
@@ -206,7 +206,7 @@ async fn a_client_that_only_shows_sends_nothing() {
     );
 }
 
-/// A clock of the cluster was ahead: it has forgotten keys of a time that is still to come here.
+/// A cluster clock was ahead, so the cluster has expired idempotency keys up to a time in the client's future.
 #[tokio::test]
 async fn a_first_attempt_with_a_forgotten_time_is_made_again_with_a_later_key() {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
@@ -234,7 +234,7 @@ async fn a_first_attempt_with_a_forgotten_time_is_made_again_with_a_later_key() 
     client.kv().put("a", "1").await.unwrap();
     let seen = server.seen();
     assert!(made(&seen[0]) < forgotten && made(&seen[1]) > forgotten && made(&seen[2]) > forgotten);
-    // After an attempt that may have been done nobody knows.
+    // After an attempt that may have been applied, the effect is unknown.
     let error = client.kv().put("a", "1").await.unwrap_err();
     assert_eq!(error.code(), Some(Code::IdempotencyKeyExpired));
     assert_eq!(server.seen().len(), 5);

@@ -1,4 +1,4 @@
-//! Services: a registration that heals, and when it does not; picks; keeping count of a watch.
+//! Tests services: registering again after a loss, permanent endings, picks, and tracking instances from a watch.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -37,7 +37,7 @@ fn renewed(status: &str, more: &str) -> Reply {
     Reply::json(200, format!(r#"{{"valid_for":"600ms","generation":1,"status":"{status}"{more}}}"#))
 }
 
-/// Registrations answered with rising generations, renewals as `renew` says for the n-th of them.
+/// Scripts a server: registrations get increasing generations, and `renew` answers the n-th renewal.
 fn service(mut renew: impl FnMut(usize) -> Reply + Send + 'static) -> impl FnMut(&Request) -> Reply + Send {
     let (registered, asked) = (AtomicUsize::new(0), AtomicUsize::new(0));
     move |request| {
@@ -90,7 +90,7 @@ async fn a_lost_answer_to_a_registration_is_asked_for_again_under_the_same_key()
 
 #[tokio::test]
 async fn renewals_that_find_nobody_are_tried_again_before_the_end() {
-    // Cut, refused, unanswered: none of them says that the registration is gone.
+    // A closed connection, an error and a timeout do not mean that the registration is gone.
     let server = Fake::start(service(|n| match n {
         0 => Reply::Cut,
         1 => Reply::problem(api::Code::NoLeader),
@@ -206,13 +206,13 @@ fn a_watch_adds_up() {
         let items = items.iter().map(|id| at(id)).collect::<Vec<_>>().join(",");
         format!(r#"{{"type":"snapshot","revision":{revision},"items":[{items}],"more":{more}}}"#)
     };
-    // Nothing is shown before the snapshot is whole.
+    // Nothing is visible until the snapshot is complete.
     assert_eq!(take(&snapshot(1, &["a"], true)), (false, String::new()));
     assert_eq!(take(&snapshot(2, &["b"], false)), (true, "ab".into()));
     assert_eq!(take(&event("c", Some(at("c")))), (true, "abc".into()));
     assert_eq!(take(&event("c", Some(at("c")))), (false, "abc".into()));
     assert_eq!(take(&event("a", None)), (true, "bc".into()));
     assert_eq!(take(&event("a", None)), (false, "bc".into()));
-    // A new snapshot replaces all.
+    // A new snapshot replaces all instances.
     assert_eq!(take(&snapshot(1, &["d"], false)), (true, "d".into()));
 }

@@ -1,4 +1,4 @@
-//! The session keeper: renewing, being suspended, being lost.
+//! Tests session keep-alive: renewal, suspension and loss.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,7 +75,7 @@ async fn what_is_taken_is_told_once() {
         };
         let (lost, revision) = match round {
             1 => (String::new(), 7),
-            // The second answer comes from a node that lags behind.
+            // The second response comes from a lagging node.
             2 => (format!("{},{}", lost("a", 8), lost("b", 9)), 9),
             3 => (String::new(), 8),
             _ => (lost("c", 10), 10),

@@ -1,4 +1,4 @@
-//! TLS: only the given authority is trusted, and our certificate is shown.
+//! Tests TLS: only the given CA is trusted, and the client certificate is presented.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl Authority {
     }
 }
 
-/// A TLS server of `authority` that asks for client certificates of the same authority.
+/// Starts a TLS server signed by `authority` that requires client certificates from the same CA.
 async fn start(authority: &Authority) -> String {
     let provider = coracle_tls::provider();
     let mut roots = RootCertStore::empty();
@@ -132,7 +132,7 @@ async fn replaced_files_are_loaded_once_they_fit_together() {
     assert_eq!(client.version().await.unwrap().version, "9");
 }
 
-/// Programs delete such files after reading them, or give up the right to read them.
+/// Programs may delete these files after reading them, or drop the permission to read them.
 #[test]
 fn the_end_of_a_runtime_needs_no_files() {
     let runtime = || tokio::runtime::Runtime::new().unwrap();

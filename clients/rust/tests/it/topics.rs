@@ -1,4 +1,4 @@
-//! Topics: streams that resume at a position, and consumers that acknowledge on the way.
+//! Tests topics: streams that resume at a position, and consumers that acknowledge with their next receive.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ async fn a_stream_goes_on_behind_the_last_message_and_tells_each_once() {
     let (head, _) = three.split_at(30);
     let server = Fake::start(in_turn(vec![
         stream(&[&one, "{\"type\":\"synced\",\"revision\":1,\"after\":1}\n", &two, head], Then::Cut),
-        // A server that repeats itself does not make us repeat it.
+        // A message that the server repeats is delivered only once.
         stream(&[&two, &three, "{\"type\":\"lagged\",\"after\":3}\n"], Then::Silence),
         stream(&["{\"type\":\"gap\",\"from\":3,\"to\":7}\n", &change(8)], Then::Silence),
     ]))
@@ -76,7 +76,7 @@ async fn a_stream_goes_on_behind_the_last_message_and_tells_each_once() {
     );
 }
 
-/// An answer to a receive with these messages.
+/// Returns a receive response with these messages.
 fn received(seqs: &[u64], more: &str) -> Reply {
     let item = |seq: &u64| {
         let message = message(*seq);

@@ -1,4 +1,4 @@
-//! Watches: resuming, and telling what happened.
+//! Tests that watches resume after a disconnect and report gaps.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -33,7 +33,7 @@ fn in_turn(replies: Vec<Reply>) -> impl FnMut(&Request) -> Reply + Send + 'stati
     move |_| replies.next().unwrap_or(Reply::Stream { chunks: Vec::new(), then: Then::Silence })
 }
 
-/// The next updates in short: `change 3`, `synced 2`, ... Reconnects as one word.
+/// Summarizes the next updates as strings such as `change 3` or `synced 2`. A reconnect is a single word.
 async fn told(watch: &mut Watch<Entry>, count: usize) -> Vec<String> {
     let mut told = Vec::new();
     while told.len() < count {

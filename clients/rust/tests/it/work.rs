@@ -1,4 +1,4 @@
-//! Queue workers: waits that go on, answers that are lost, deliveries that are kept and that are not.
+//! Tests queue workers: long waits, lost responses, and renewed and lost deliveries.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use coracle_client::{Coracle, Job, LossReason, Nack};
 
 use crate::fake::{Fake, Reply, Request, nobody, until};
 
-/// Nothing here takes longer.
+/// The timeout for any step of these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn client(endpoints: &[&str]) -> Coracle {
@@ -19,7 +19,7 @@ fn client(endpoints: &[&str]) -> Coracle {
         .unwrap()
 }
 
-/// An answer with one message whose delivery has these members of its own.
+/// Returns a response with one message that has these additional JSON fields.
 fn received(delivery: &str) -> Reply {
     let message = r#""id":"7-0","receipt":"r1:7-0.9","value":"hello","content_type":"text/plain; charset=utf-8","deliveries":1,"sent":"2026-11-22T05:40:11Z""#;
     Reply::json(200, format!(r#"{{"items":[{{{message}{delivery}}}],"revision":9}}"#))
@@ -36,10 +36,10 @@ fn settled(ok: bool) -> Reply {
     )
 }
 
-/// A delivery of three seconds, by the clock of the server.
+/// A delivery with a visibility timeout of three seconds, by the server's clock.
 const THREE_SECONDS: &str = r#","since":"2026-11-22T05:40:11Z","until":"2026-11-22T05:40:14Z""#;
 
-/// Receives are answered in turn, renewals as `renew` says, the rest with success.
+/// Scripts a server: receives are answered in order, `renew` answers renewals, and everything else succeeds.
 fn queue(
     receives: Vec<Reply>,
     mut renew: impl FnMut() -> Reply + Send + 'static,
@@ -104,7 +104,7 @@ async fn a_wait_that_is_over_is_no_error() {
 async fn a_delivery_is_renewed_by_what_the_queue_gives_it() {
     let server = Fake::start(queue(vec![received(THREE_SECONDS)], || settled(true))).await;
     let job = one_job(&client(&[&server.url])).await;
-    // The queue has three seconds; half a minute, which others have, would be too late.
+    // The queue's visibility timeout is three seconds. Assuming the default of 30 seconds would renew too late.
     until("it is renewed", || server.lines().iter().any(|line| line == "POST /v1/queues/mail/renew")).await;
     job.ack().await.unwrap();
 }
