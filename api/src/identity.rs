@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Identifies the cluster that a node belongs to. Written as `CLUSTER_ID; epoch=N; incarnation=ID`, with 32 and 16 hex digits
-/// for the ids.
+/// Identifies the cluster that a node belongs to. Written as `CLUSTER_ID; epoch=N; incarnation=ID`, with 32 and 16 hex
+/// digits for the ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct ClusterIdentity {
@@ -12,7 +12,8 @@ pub struct ClusterIdentity {
     pub cluster_id: u128,
     /// When the cluster was last restored, in seconds since 1970; 0 if never.
     pub epoch: u64,
-    /// Differs for each bootstrap, restore and recovery. `None` below feature level 7, and until the node has learned it.
+    /// Differs for each bootstrap, restore and recovery. `None` below feature level 7, and until the node has learned
+    /// it.
     pub incarnation: Option<u64>,
 }
 
@@ -25,7 +26,8 @@ impl ClusterIdentity {
         Self { cluster_id, epoch, incarnation }
     }
 
-    /// Whether the two are certainly different clusters. The epoch does not count: a node that is still joining has none.
+    /// Whether the two are certainly different clusters. The epoch does not count: a node that is still joining has
+    /// none.
     #[must_use]
     pub fn conflicts_with(&self, other: &Self) -> bool {
         self.cluster_id != other.cluster_id

@@ -277,7 +277,7 @@ fn txn() {
     );
     assert_eq!(txn.compares.len(), 7);
     golden::<Compare>(r#"{"key":"a","version":3,"is":"greater"}"#);
-    refused::<Compare>(r#"{"key":"a","exists":true,"is":"greater"}"#, "cannot be combined with exists");
+    refused::<Compare>(r#"{"key":"a","exists":true,"is":"greater"}"#, "cannot be combined");
     refused::<Compare>(r#"{"held":"locks/a","token":1,"is":"greater"}"#, "a compare must be");
     refused::<Compare>(r#"{"key":"a","version":3,"is":"above"}"#, "unknown variant `above`");
     assert_eq!(

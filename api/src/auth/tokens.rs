@@ -75,8 +75,8 @@ pub struct Rotation {
     /// How long the current secret stays valid; 1 hour by default. It never outlasts the token's current expiry time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Span>,
-    /// The new secret: `cor_` and 32 random bytes, in hex or base64url. Generate and store it first, so that a lost response
-    /// does not lose the token. By default the server generates it.
+    /// The new secret: `cor_` and 32 random bytes, in hex or base64url. Generate and store it first, so that a lost
+    /// response does not lose the token. By default the server generates it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<Secret>,
 }

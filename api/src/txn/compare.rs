@@ -176,7 +176,9 @@ impl TryFrom<CompareWire> for Compare {
             (Some(key), None, None, None, Some(condition)) if conditions.is_empty() => {
                 let condition = match (wire.is, condition) {
                     (None, condition) => condition,
-                    (Some(_), Condition::Exists(_)) => return Err("the field is cannot be combined with exists".to_owned()),
+                    (Some(_), Condition::Exists(_)) => {
+                        return Err("`is` cannot be combined with `exists`".to_owned());
+                    }
                     (Some(is), condition) => Condition::Is(is, Box::new(condition)),
                 };
                 Ok(Self::Key { key, condition })

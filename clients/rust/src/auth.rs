@@ -60,8 +60,8 @@ impl Auth {
         self.client.ask(Call::get("/v1/auth/me")).await
     }
 
-    /// Replace the secret of this client's token. The token keeps its name, roles and sessions. This client keeps sending
-    /// the old secret, so store the new one in its token file or use [`Coracle::with_token`].
+    /// Replace the secret of this client's token. The token keeps its name, roles and sessions. This client keeps
+    /// sending the old secret, so store the new one in its token file or use [`Coracle::with_token`].
     pub async fn rotate_token(&self, rotation: &Rotation) -> Result<TokenV2, Error> {
         let mut rotation = rotation.clone();
         rotation.token = self.given_or_generated(rotation.token.as_ref());
@@ -98,7 +98,8 @@ impl Auth {
         self.client.ask(Call::get("/v1/auth/check").query("subject", subject).query("rule", rule)).await
     }
 
-    /// The clients that the responding node would have rejected with authentication enabled. Each member has its own list.
+    /// The clients that the responding node would have rejected with authentication enabled. Each member has its own
+    /// list.
     pub async fn dry_run(&self) -> Result<DryRun, Error> {
         self.client.ask(Call::get("/v1/auth/dry-run")).await
     }

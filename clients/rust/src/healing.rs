@@ -12,7 +12,8 @@ pub(crate) struct Rejections {
 }
 
 impl Rejections {
-    /// Credentials from a file may be replaced, so they are tried for `limit`. For others, the first rejection is final.
+    /// Credentials from a file may be replaced, so they are tried for `limit`. For others, the first rejection is
+    /// final.
     pub(crate) fn new(client: &Coracle, limit: Duration) -> Self {
         let limit = if client.transport.has_replaceable_identity() { limit } else { Duration::ZERO };
         Self { limit, since: None }

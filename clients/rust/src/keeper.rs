@@ -191,8 +191,8 @@ impl Session {
     /// Waits until a renewal is rejected with 401 or 403. The session and all that it holds remain valid for
     /// [`Session::valid_for`], and are then lost for this reason. Never resolves for a session that ends otherwise.
     ///
-    /// If the credentials come from a file, renewals continue after a 401. The session becomes [`SessionState::Active`] again
-    /// if the file gets valid credentials of the same principal in that time.
+    /// If the credentials come from a file, renewals continue after a 401. The session becomes [`SessionState::Active`]
+    /// again if the file gets valid credentials of the same principal in that time.
     #[doc(alias = "rejected")]
     pub async fn refused(&self) -> LossReason {
         let mut receiver = self.inner.shared.status.subscribe();

@@ -183,7 +183,8 @@ impl Acquire {
         loop {
             let generation = rotation.generation();
             match self.attempt(&mut waiting_since).await {
-                // A credential rotation has cost the waiter its session or its position. It owned nothing, so it starts over.
+                // A credential rotation has cost the waiter its session or its position. It owned nothing, so it starts
+                // over.
                 Err(error)
                     if self.session.is_none()
                         && ends_wait(&error)

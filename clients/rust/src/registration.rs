@@ -297,7 +297,8 @@ async fn keep(shared: Arc<Shared>, mut due: Moment, mut rejections: Rejections) 
         let renewal = clock::before(sent + timeout + TICK, renew(&shared, news, timeout)).await;
         let is_draining = *shared.state.borrow() == RegistrationState::Draining;
         let renewal = match renewal.unwrap_or(Err(FAILED)) {
-            // The instance's session may belong to the principal of earlier credentials. Registering again takes it over.
+            // The instance's session may belong to the principal of earlier credentials. Registering again takes it
+            // over.
             Err(Renewal::Refused(LossReason::Forbidden))
                 if transport.may_change_principal() && !is_draining =>
             {

@@ -38,7 +38,8 @@ impl Tls {
         self.fingerprint.is_some()
     }
 
-    /// Returns whether the files have changed. Missing, incomplete or mismatched files leave the configuration as it is.
+    /// Returns whether the files have changed. Missing, incomplete or mismatched files leave the configuration as it
+    /// is.
     pub(crate) fn reload(&mut self) -> bool {
         let Some(before) = self.fingerprint else { return false };
         let Some(now) = fingerprint(&self.options).filter(|now| *now != before) else { return false };
@@ -48,7 +49,8 @@ impl Tls {
     }
 }
 
-/// A hash of the files' contents. `None` if there are no files, or if one is missing or a pipe, which can be read only once.
+/// A hash of the files' contents. `None` if there are no files, or if one is missing or a pipe, which can be read only
+/// once.
 fn fingerprint(options: &TlsOptions) -> Option<u64> {
     let mut files =
         [&options.ca_file, &options.cert_file, &options.key_file].into_iter().flatten().peekable();

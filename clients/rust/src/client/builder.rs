@@ -65,7 +65,8 @@ impl Builder {
         self
     }
 
-    /// Calls `report` with the reason when credentials from a file stop being accepted and the file holds no others yet.
+    /// Calls `report` with the reason when credentials from a file stop being accepted and the file holds no others
+    /// yet.
     #[must_use]
     pub fn on_rejected(mut self, report: fn(&str)) -> Self {
         self.on_rejected = Some(report);
@@ -96,8 +97,9 @@ impl Builder {
         self
     }
 
-    /// Set a function that receives the token's expiry time when that is near: within a week and in the last third of the
-    /// token's lifetime, or during the overlap after a rotation. It is called for every such response, and never for a login.
+    /// Set a function that receives the token's expiry time when that is near: within a week and in the last third of
+    /// the token's lifetime, or during the overlap after a rotation. It is called for every such response, and never
+    /// for a login.
     #[must_use]
     pub fn on_token_expiry(mut self, warn: fn(coracle_api::Instant)) -> Self {
         self.on_token_expiry = Some(warn);

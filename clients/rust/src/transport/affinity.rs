@@ -15,8 +15,8 @@ use reqwest::{RequestBuilder, Response, StatusCode};
 use super::{Failure, Route, Transport};
 
 const HEADER: HeaderName = HeaderName::from_static(ClusterIdentity::HEADER);
-/// How long the chosen cluster must be gone before the client returns to one it has left, or goes to an older epoch. Behind a
-/// load balancer, one endpoint can lead to both.
+/// How long the chosen cluster must be gone before the client returns to one it has left, or goes to an older epoch.
+/// Behind a load balancer, one endpoint can lead to both.
 const GONE: Duration = Duration::from_secs(5);
 /// The corresponding time before the client returns to a cluster that the chosen one replaced, as after a restore was
 /// undone or was only a trial.
@@ -71,7 +71,8 @@ impl Affinity {
         self.state().chosen.as_ref().map(|(identity, _)| *identity)
     }
 
-    /// Adds the reason for avoiding an endpoint to a failure that ends a call. The last attempt may have been elsewhere.
+    /// Adds the reason for avoiding an endpoint to a failure that ends a call. The last attempt may have been
+    /// elsewhere.
     pub(super) fn explain(&self, mut failure: Failure) -> Failure {
         if let Failure::Absent { detail, .. } | Failure::Broken { detail, .. } = &mut failure
             && let Some(conflict) = self.state().conflict.as_ref().filter(|it| !detail.contains(*it))

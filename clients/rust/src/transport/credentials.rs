@@ -16,8 +16,8 @@ use crate::Error;
 use crate::call::Call;
 use crate::clock::Moment;
 
-/// How long a rejected password from a file is not tried again. Repeating it would make the cluster throttle the user's logins,
-/// including those with the right password.
+/// How long a rejected password from a file is not tried again. Repeating it would make the cluster throttle the user's
+/// logins, including those with the right password.
 const PASSWORD_PAUSE: Duration = Duration::from_secs(30);
 
 /// The source of the client's bearer tokens.

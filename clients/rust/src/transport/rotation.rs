@@ -1,7 +1,7 @@
 //! Credential rotation: what the client does when credentials that come from files are rejected (ADR 0040).
 //!
-//! The files are reloaded after each rejection. An operator may revoke the old credential a moment before the new one is in
-//! place, so a client that has been accepted before also keeps trying for a grace period.
+//! The files are reloaded after each rejection. An operator may revoke the old credential a moment before the new one
+//! is in place, so a client that has been accepted before also keeps trying for a grace period.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -82,7 +82,8 @@ impl Transport {
         self.has_replaceable_identity() && !self.credentials.as_ref().is_some_and(|it| it.is_password())
     }
 
-    /// Whether to repeat a failed attempt, which began at `generation`, because other credentials are or may soon be in use.
+    /// Whether to repeat a failed attempt, which began at `generation`, because other credentials are or may soon be in
+    /// use.
     pub(crate) fn may_resolve(&self, failure: &Failure, generation: u64, deadline: Duration) -> bool {
         let is_denial = failure.is_rejection() || failure.code() == Some(Code::PermissionDenied);
         // A new login is no reason: the attempt has already been repeated with it.
