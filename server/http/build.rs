@@ -1,4 +1,4 @@
-//! Lists the pages of `docs/`, which every node serves.
+//! Embeds the Markdown pages of `docs/` in the binary, so that every node can serve the manual.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

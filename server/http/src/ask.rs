@@ -1,4 +1,4 @@
-//! ① What a request asks: its parameters, headers and body.
+//! Parses the parts of a request: path, query parameters, headers and body.
 
 pub mod body;
 pub mod call;

@@ -1,6 +1,7 @@
-//! ① Access over HTTP, for administrators: close a cluster; make and change roles, users and tokens.
+//! Administrative handlers under `/v1/auth`: enable authentication, and create or change roles, users and tokens.
 //!
-//! No secret is part of a fingerprint: those are in the log, and quick to compute.
+//! Secrets are never part of an idempotency fingerprint, because fingerprints are stored in the log and are fast to
+//! compute.
 
 pub mod inspect;
 pub mod kept;
@@ -25,14 +26,14 @@ use crate::say::respond;
 
 pub const ROLE: &str = r#"{"allow":["write locks/team-a.*"]}"#;
 
-/// Bring this node to where a read of access may look.
+/// Parses the consistency parameters, and waits until this node can read the access configuration.
 async fn settle(call: &mut Call) -> Answer<()> {
     let freshness = call.reading()?;
     call.query.done()?;
     call.settle(&Selection::All, freshness).await
 }
 
-/// With what the audit log says of it.
+/// Attaches `detail` to the response, to be written to the audit log as JSON.
 fn noted(mut response: Response, detail: &impl serde::Serialize) -> Response {
     response.extensions_mut().insert(Noted(serde_json::to_string(detail).unwrap_or_default(), None));
     response
@@ -58,7 +59,7 @@ pub async fn init(mut call: Call) -> Answer {
     let (caller, digest) = (without_key(&mut call)?, admin::digest(&secret));
     let is_repeated = admin::find::<Token>(&call.edge, admin::ADMIN).is_ok_and(|(it, _)| it.digest == digest);
     if call.edge.is_closed() && !is_repeated {
-        return Err(Problem::new(Code::AlreadyExists, "the cluster is closed already").into());
+        return Err(Problem::new(Code::AlreadyExists, "authentication is already enabled").into());
     }
     let done = admin::change(&call.edge, caller, admin::closing(digest)).await?;
     made(&call, admin::ADMIN, secret, &done)
@@ -72,7 +73,7 @@ pub async fn set_role(mut call: Call) -> Answer {
         |text: &String| rules::parse(text).map_err(|why| bad_body(format!("allow: {why} rule={text:?}")));
     let api::Limits { rate, streams, waits, sessions, bytes: most } = config.limits;
     if rate == Some(0) {
-        return Err(bad_body("limits.rate: at least 1; leave it out for no limit"));
+        return Err(bad_body("limits.rate: must be at least 1; omit it for no limit"));
     }
     let limits = Limits { rate, streams, waits, sessions, bytes: most };
     let role = Role { rules: config.allow.iter().map(parsed).collect::<Answer<_>>()?, limits };
@@ -118,7 +119,7 @@ pub async fn set_user(mut call: Call) -> Answer {
     {
         return Err(Problem::new(
             Code::IdempotencyKeyReused,
-            "this Idempotency-Key was used with another password",
+            "this Idempotency-Key was already used with a different password",
         )
         .into());
     }
@@ -134,10 +135,10 @@ pub async fn new_token(mut call: Call) -> Answer {
     let (name, replaces) = (name(&call)?, call.query.flag("replace")?.unwrap_or(false));
     let config: api::TokenConfig = call.secret_json(r#"{"roles":["readers"],"ttl":"30d"}"#).await?;
     if config.user.is_some() != config.roles.is_empty() {
-        return Err(bad_body("one of roles and user is required"));
+        return Err(bad_body("exactly one of roles and user is required"));
     }
     if config.ttl.is_some_and(|ttl| ttl.is_zero() || config.permanent) {
-        return Err(bad_body("ttl: more than nothing, and not together with permanent"));
+        return Err(bad_body("ttl: must be greater than zero, and cannot be combined with permanent"));
     }
     let (secret, user) = (secret(config.token)?, config.user.as_deref().map(admin::name).transpose()?);
     let ttl = (!config.permanent).then(|| config.ttl.unwrap_or(admin::TOKEN_TTL));
@@ -152,7 +153,8 @@ pub async fn new_token(mut call: Call) -> Answer {
     made(&call, &name, secret, &done)
 }
 
-/// A remembered reply would not be of the token that this request has drawn.
+/// Builds a caller without an idempotency key, because a replayed reply would not match the token that this request
+/// generated.
 fn without_key(call: &mut Call) -> Answer<Caller> {
     Ok(Caller { idempotency: None, ..call.caller(&[])? })
 }
@@ -162,7 +164,7 @@ fn secret(given: Option<Secret>) -> Answer<Secret> {
     if secret.is_token() {
         Ok(secret)
     } else {
-        Err(bad_body("token: cor_ and 32 random bytes, in hex or base64url"))
+        Err(bad_body("token: must be cor_ followed by 32 random bytes in hex or base64url"))
     }
 }
 
@@ -181,7 +183,9 @@ fn meets<T: Said>(
             Err(denied(&Denial::Missing(T::KIND, name.into())))
         }
         (Precondition::Matches(expected), Some((_, current))) if expected != *current => {
-            let detail = format!("it has another revision name={name} current_revision={current}");
+            let detail = format!(
+                "precondition failed: the object is at a different revision name={name} current_revision={current}"
+            );
             Err(Fault::new(Code::RevisionMismatch, detail).with("current_revision", current))
         }
         _ => Ok(before.map(|(it, _)| it)),

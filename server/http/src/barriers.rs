@@ -1,4 +1,4 @@
-//! ① Barriers over HTTP: make, look, open and close, enter and leave.
+//! Handlers for `/v1/barriers`: create and inspect barriers, open and close gates, enter and leave.
 
 mod body;
 
@@ -43,19 +43,19 @@ pub async fn create(mut call: Call) -> Answer {
     Ok(respond::done(&done, status, &body))
 }
 
-/// What does not go together is an error, not ignored.
+/// Validates a barrier's configuration. Fields that do not apply to its kind are rejected, not ignored.
 fn config(asked: &api::NewBarrier, members: u64) -> Answer<Config> {
     let api::NewBarrier { kind, parties, exact, timeout, .. } = *asked;
     let parties = match (kind, parties) {
         (BarrierKind::Gate, None) if members == 0 => 0,
-        (BarrierKind::Gate, _) => return Err(bad_body("a gate has no parties and no members")),
+        (BarrierKind::Gate, _) => return Err(bad_body("a gate cannot have parties or members")),
         (_, None) if members > 0 => members,
         (_, None) => return Err(bad_body("parties or members is required")),
         (_, Some(parties)) if !(1..=PARTIES).contains(&parties) => {
-            return Err(bad_body(format!("parties: a whole number min=1 max={PARTIES}")));
+            return Err(bad_body(format!("parties: must be an integer min=1 max={PARTIES}")));
         }
         (_, Some(parties)) if members > 0 && parties != members => {
-            return Err(bad_body("parties is the number of members, if there are any"));
+            return Err(bad_body("parties must equal the number of members"));
         }
         (_, Some(parties)) => parties,
     };
@@ -112,8 +112,8 @@ async fn set_open(mut call: Call, open: bool) -> Answer {
     Ok(respond::done(&done, StatusCode::OK, &api::Gate { open, revision: done.revision.0 }))
 }
 
-/// `POST /v1/barriers/{name}/await`: 200 if the gate is open, or was at any time since the call (or since `after`); 409 if it
-/// is not in time, or 202 with `keep=true`.
+/// `POST /v1/barriers/{name}/await`: returns 200 if the gate is open, or was open at any time since the request arrived
+/// (or since `after`). On timeout it returns 409, or 202 with `keep=true`.
 pub async fn wait(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let wait = call.wait()?.unwrap_or_default();
@@ -127,8 +127,8 @@ pub async fn wait(mut call: Call) -> Answer {
     }))
 }
 
-/// `POST /v1/barriers/{name}/enter`: with `session`, `ttl` or `hold=true` an arrival that lives with its session; without,
-/// one that stays until its generation is over.
+/// `POST /v1/barriers/{name}/enter`: with `session`, `ttl` or `hold=true`, the arrival is attached to a session.
+/// Otherwise it lasts until its generation ends.
 pub async fn enter(mut call: Call) -> Answer {
     let barrier = call.name(NAME)?.into();
     let id = call.party()?;
@@ -140,7 +140,8 @@ pub async fn enter(mut call: Call) -> Answer {
     claims::answer(call, asked, &bytes, entering).await
 }
 
-/// `POST /v1/barriers/{name}/leave`: out at once, and 200 when all are; 202 as long as others are inside.
+/// `POST /v1/barriers/{name}/leave`: leaves immediately. Returns 200 once all parties have left, and 202 while others
+/// are still inside.
 pub async fn leave(mut call: Call) -> Answer {
     let barrier = call.name(NAME)?.into();
     let id = call.party()?;

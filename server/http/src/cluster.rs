@@ -1,4 +1,4 @@
-//! ① The cluster over HTTP: how it is, its settings, its history.
+//! Handlers for the cluster's status, settings, state hash and history compaction.
 
 use coracle_api::{self as api, Role, Span};
 use coracle_app::cluster::{self as app, Forget};
@@ -12,7 +12,7 @@ use crate::members;
 use crate::say::problem::{Answer, bad_body, bad_query};
 use crate::say::respond;
 
-/// As text: 32 hex digits.
+/// Formats a cluster ID as 32 hex digits.
 #[must_use]
 pub fn cluster_id(id: u128) -> String {
     format!("{id:032x}")
@@ -20,7 +20,7 @@ pub fn cluster_id(id: u128) -> String {
 
 /// `GET /v1/cluster`
 pub async fn show(mut call: Call) -> Answer {
-    // The view of this node, also without a leader: that is when people ask.
+    // Report this node's local view even without a leader, because that is when operators need it.
     call.reading()?;
     call.query.done()?;
     let status = app::status(&call.edge);
@@ -59,7 +59,9 @@ fn settings(settings: &Settings) -> api::ClusterSettings {
 pub async fn configure(mut call: Call) -> Answer {
     let (body, bytes) = call.json::<api::SettingsChange>().await?;
     if body == api::SettingsChange::default() {
-        return Err(bad_body("one of quota_bytes, history_age, history_count and history_bytes is required"));
+        return Err(bad_body(
+            "at least one of quota_bytes, history_age, history_count and history_bytes is required",
+        ));
     }
     let caller = call.caller(&bytes)?;
     let wishes = Wishes {
@@ -72,7 +74,7 @@ pub async fn configure(mut call: Call) -> Answer {
     Ok(respond::done(&done, StatusCode::OK, &settings(&done.outcome)))
 }
 
-/// `GET /v1/maintenance/hash`: equal on all nodes at equal revisions.
+/// `GET /v1/maintenance/hash`: the hash is equal on all nodes at the same revision.
 pub async fn hash(call: Call) -> Answer {
     call.query.done()?;
     let status = app::status(&call.edge);
@@ -85,7 +87,7 @@ pub async fn hash(call: Call) -> Answer {
     Ok(respond::json(StatusCode::OK, status.revision, &body))
 }
 
-/// `POST /v1/maintenance/compact`: forget history up to `revision=`, or all but the last `keep=` revisions.
+/// `POST /v1/maintenance/compact`: discards history up to `revision=`, or all but the last `keep=` revisions.
 pub async fn compact(mut call: Call) -> Answer {
     let revision = call.query.number("revision", 0..=u64::MAX)?.map(Revision);
     let keep = call.query.number("keep", 0..=u64::MAX)?;
@@ -93,7 +95,7 @@ pub async fn compact(mut call: Call) -> Answer {
     let forget = match (revision, keep) {
         (Some(revision), None) => Forget::UpTo(revision),
         (None, Some(keep)) => Forget::AllBut(keep),
-        _ => return Err(bad_query("revision", "one of revision and keep is required")),
+        _ => return Err(bad_query("revision", "exactly one of revision and keep is required")),
     };
     let done = app::compact(&call.edge, caller, forget).await?;
     let body = api::HistoryCompacted { compact_revision: done.outcome.0, revision: done.revision.0 };

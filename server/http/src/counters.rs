@@ -1,4 +1,4 @@
-//! ① Counters over HTTP: add, set, read.
+//! Handlers for `/v1/counters`: add to, set, read and delete counters.
 
 mod body;
 
@@ -24,7 +24,7 @@ pub async fn list(call: Call) -> Answer {
     OBJECTS.list(call).await
 }
 
-/// `GET /v1/counters/{name}`: also one that was never written, which is 0; `format=raw` is the bare number.
+/// `GET /v1/counters/{name}`: a counter that was never written is 0. `format=raw` returns only the number.
 pub async fn show(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     if let Some(watching) = watch::asked(&mut call)? {
@@ -63,7 +63,7 @@ pub async fn set(mut call: Call) -> Answer {
     let text = coracle_api::text::decode(&bytes).unwrap_or_default();
     let value = query::integer(text.trim().as_bytes()).filter(|value| (MIN..=MAX).contains(value));
     let Some(value) = value else {
-        return Err(bad_body(format!("a whole number min={MIN} max={MAX}")));
+        return Err(bad_body(format!("the body must be an integer min={MIN} max={MAX}")));
     };
     let caller = call.caller(&bytes)?;
     let done = app::set(&call.edge, caller, Set { counter, value, precondition }).await?;

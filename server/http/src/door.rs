@@ -1,4 +1,5 @@
-//! ① ⑦ The front door: connections, and what every request passes on its way in and every answer on its way out.
+//! Accepts client connections and serves HTTP/1.1 and HTTP/2 on them: connection limits, timeouts, detection of dead
+//! clients, and graceful shutdown. Requests are passed on to `middleware`.
 
 pub mod accept;
 mod account;

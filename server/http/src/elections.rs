@@ -1,4 +1,4 @@
-//! ① Elections over HTTP: campaign, proclaim, resign, renew, transfer, observe.
+//! Handlers for `/v1/elections`: campaign, proclaim, resign, renew, transfer and observe.
 
 mod body;
 
@@ -27,7 +27,7 @@ pub async fn list(call: Call) -> Answer {
     OBJECTS.list(call).await
 }
 
-/// `GET /v1/elections/{name}`: `format=raw` is what the leader says.
+/// `GET /v1/elections/{name}`: `format=raw` returns only the leader's value.
 pub async fn show(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     call.claims("elections", &name);
@@ -44,7 +44,7 @@ pub async fn show(mut call: Call) -> Answer {
     OBJECTS.answer(&call, &name, app::not_found).await
 }
 
-/// `POST /v1/elections/{name}/campaign`: the body is what the candidate says as the leader.
+/// `POST /v1/elections/{name}/campaign`: the body is the value that the candidate publishes once it is the leader.
 pub async fn campaign(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let priority = call.query.number("priority", 0..=255)?.and_then(|n| u8::try_from(n).ok()).unwrap_or(0);
@@ -75,7 +75,7 @@ fn claim(call: &mut Call) -> Answer<Claim> {
     Ok(Claim { election, session, token })
 }
 
-/// `POST /v1/elections/{name}/proclaim`: say something else; the token is required.
+/// `POST /v1/elections/{name}/proclaim`: replaces the leader's value. The fencing token is required.
 pub async fn proclaim(mut call: Call) -> Answer {
     let claim = claim(&mut call)?;
     if claim.token.is_none() {
@@ -88,7 +88,8 @@ pub async fn proclaim(mut call: Call) -> Answer {
     Ok(renewed(&app::proclaim(&call.edge, caller, claim, value, content_type).await?))
 }
 
-/// `POST /v1/elections/{name}/resign`: also leaves the line; `rejoin=true` stands again, at the tail.
+/// `POST /v1/elections/{name}/resign`: steps down or leaves the wait queue. `rejoin=true` campaigns again from the
+/// tail.
 pub async fn resign(mut call: Call) -> Answer {
     let claim = claim(&mut call)?;
     let again = call.query.flag("rejoin")?.unwrap_or(false);

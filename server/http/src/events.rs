@@ -1,4 +1,5 @@
-//! ① All families on one stream: the dashboard, the audit tail.
+//! Handler for `/v1/events`, which streams the changes of all resource types, for example to a dashboard or an audit
+//! tail.
 
 use coracle_app::follow::{Families, families};
 use coracle_store::access::Verb;
@@ -12,12 +13,12 @@ use crate::say::problem::{Answer, bad_query};
 pub async fn stream(mut call: Call) -> Answer {
     let family = call.query.text("family")?.map(|asked| {
         let known = families().find(|family| *family == asked);
-        known.ok_or_else(|| bad_query("family", "no such family"))
+        known.ok_or_else(|| bad_query("family", "unknown resource type"))
     });
     let family = family.transpose()?;
     let prefix = call.query.text("prefix")?.unwrap_or_default();
     let followed = Families { family, prefix: call.edge.name_prefix(family.unwrap_or_default(), &prefix) };
-    // It is a stream with or without saying so.
+    // The response is always a stream, so `watch` is accepted and ignored.
     call.query.flag("watch")?;
     let watching = watch::parameters(&mut call)?;
     if let Some(names) = followed.names() {

@@ -1,4 +1,4 @@
-//! ① Fences over HTTP: check a token for a store that cannot do so itself.
+//! Handlers for `/v1/fences`, which check fencing tokens on behalf of an external store that cannot do so itself.
 
 mod body;
 
@@ -17,7 +17,8 @@ use crate::say::respond;
 static OBJECTS: Objects<Option<Fence>, api::Fence> =
     Objects { family: &FENCES, say: body::fence, sessions: None };
 
-/// Tokens are revisions; what no reader of JSON has exactly would shut the resource for good.
+/// The largest accepted token. Tokens are revisions, and one that JSON parsers cannot represent exactly would block the
+/// resource permanently.
 pub const TOKEN_MAX: u64 = (1 << 53) - 1;
 
 /// `GET /v1/fences`
@@ -25,9 +26,9 @@ pub async fn list(call: Call) -> Answer {
     OBJECTS.list(call).await
 }
 
-/// `GET /v1/fences/{name}`: also of a resource that was never checked.
+/// `GET /v1/fences/{name}`: also succeeds for a resource that was never checked.
 pub async fn show(call: Call) -> Answer {
-    OBJECTS.one(call, |_| Fault::new(Code::Internal, "every fence can be shown")).await
+    OBJECTS.one(call, |_| Fault::new(Code::Internal, "reading a fence unexpectedly returned nothing")).await
 }
 
 /// `POST /v1/fences/{name}/check`

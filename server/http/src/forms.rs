@@ -1,4 +1,4 @@
-//! ① ⑦ What many families have in common: claims, streams that hold, lists, objects, watches.
+//! Handler logic that several resource types share: claims, hold streams, pagination, object reads and watches.
 
 pub mod claims;
 pub mod holds;

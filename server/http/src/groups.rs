@@ -1,4 +1,4 @@
-//! ① Groups over HTTP: join, leave, and whose share of the work is what.
+//! Handlers for `/v1/groups`: join, leave, and read the members and their assigned slots.
 
 mod body;
 
@@ -20,7 +20,7 @@ use crate::say::problem::{Answer, bad_query, too_large};
 use crate::say::respond;
 use crate::sessions;
 
-/// Where the id is in `/v1/groups/{name}/members/{id}`.
+/// Index of the ID segment in `/v1/groups/{name}/members/{id}`.
 const ID: usize = 4;
 
 static LISTED: Objects<Seen, api::Group> = Objects { family: &GROUPS, say: body::listed, sessions: None };
@@ -31,14 +31,14 @@ pub async fn list(call: Call) -> Answer {
     LISTED.list(call).await
 }
 
-/// `GET /v1/groups/{name}`: also one where nobody is. `wait=30s&min=3` waits until three are there, 304 if they are not in
-/// time; `slots=N` says whose each of N slots is.
+/// `GET /v1/groups/{name}`: also succeeds for an empty group. `wait=30s&min=3` waits for three members and returns 304
+/// on timeout. `slots=N` assigns N slots to the members.
 pub async fn show(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let slots = call.query.number("slots", 1..=SLOTS)?;
     if let Some(watching) = watch::asked(&mut call)? {
         if slots.is_some() {
-            let why = "not together with watch: follow the shares with slots=N&after=REVISION&wait=1m";
+            let why = "cannot be combined with watch; to follow slot assignments, long-poll with slots=N&after=REVISION&wait=1m";
             return Err(bad_query("slots", why));
         }
         return watch::open(call, watching, FOLLOWED.scope(Some(name), String::new())?).await;
@@ -70,7 +70,7 @@ async fn gathered(name: String, (group, revision): (Option<One<Group>>, Revision
 async fn answer(name: String, group: One<Group>) -> Answer {
     let One { shown, revision, is_crowd } = group;
     let json = move || respond::json(StatusCode::OK, revision, &body::group(&name, shown));
-    // What is much is written aside.
+    // Serialize a large group off the async runtime.
     Ok(if is_crowd { look::aside(json).await } else { json() })
 }
 
@@ -85,7 +85,7 @@ pub async fn member(mut call: Call) -> Answer {
     Ok(respond::json(StatusCode::OK, revision, &body::member(member)))
 }
 
-/// `PUT /v1/groups/{name}/members/{id}`: come, or say something new; the latter needs no session.
+/// `PUT /v1/groups/{name}/members/{id}`: joins the group or updates a member. An update needs no session parameter.
 pub async fn join(mut call: Call) -> Answer {
     let (name, id) = (call.name(NAME)?, call.name(ID)?);
     let progress = call.query.number("progress", 0..=100)?.and_then(|done| u8::try_from(done).ok());

@@ -1,4 +1,4 @@
-//! ⑦ The pages of `docs/`, served by every node, so that they are at hand without internet; and a search through them.
+//! Serves the manual in `docs/` from every node, with a search, so that it is available without internet access.
 
 pub mod home;
 mod html;
@@ -19,7 +19,7 @@ use crate::say::respond;
 /// Every page by its name, such as `recipes/locks`.
 const PAGES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 
-/// What stands beside each page, in this order; all others are found from these.
+/// The navigation sidebar, in display order. All other pages are reachable by links from these.
 const CONTENTS: &[(&str, &[&str])] = &[
     (
         "Guide",
@@ -72,7 +72,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// `GET /docs`: every endpoint, beside the contents of the guide; `q=` searches the pages.
+/// `GET /docs`: the API reference, with the manual's contents in the sidebar. `q=` searches the manual instead.
 pub async fn docs(mut call: Call) -> Answer {
     let words = call.query.text("q")?;
     call.query.done()?;
@@ -87,19 +87,27 @@ pub async fn page(call: Call) -> Answer {
     let name = call.uri.path().strip_prefix("/docs/").unwrap_or_default().trim_end_matches(".md").to_owned();
     call.query.done()?;
     let Some((name, text)) = find(&name) else {
-        return Err(Problem::new(Code::RouteNotFound, format!("there is no such page page={name:?}")).into());
+        return Err(Problem::new(
+            Code::RouteNotFound,
+            format!("documentation page not found; see /docs for the contents page={name:?}"),
+        )
+        .into());
     };
     Ok(served(&call, &framed(title(text), &html::page(name, text))))
 }
 
-/// `GET /problems/{code}`: what the `type` of a problem leads to, for people with a browser and for those without.
+/// `GET /problems/{code}`: the page that a problem's `type` links to, as HTML for browsers and as text for other
+/// clients.
 pub async fn problem(call: Call) -> Answer {
     let name = call.name(1)?;
     call.query.done()?;
     let known =
         name.parse::<Code>().ok().and_then(|code| Some((code, find(&format!("reference/errors/{code}"))?)));
     let Some((code, (page, text))) = known else {
-        return Err(Refused::from(Problem::new(Code::RouteNotFound, format!("no such problem code={name}"))));
+        return Err(Refused::from(Problem::new(
+            Code::RouteNotFound,
+            format!("unknown error code code={name}"),
+        )));
     };
     if is_browser(&call) {
         return Ok(served(&call, &framed(title(text), &html::page(page, text))));
@@ -112,34 +120,34 @@ fn is_browser(call: &Call) -> bool {
     accepted.is_some_and(|accepted| accepted.contains("text/html"))
 }
 
-/// A page with its links made relative, because a proxy may serve the node under a path of its own.
+/// Builds an HTML response with relative links, because a proxy may serve the node under a path prefix.
 fn served(call: &Call, page: &str) -> Response {
     let up = "../".repeat(call.uri.path().matches('/').count().saturating_sub(1));
     let page = page.replace("<a href=\"/", &format!("<a href=\"./{up}"));
     respond::page(StatusCode::OK, page.replacen("<form action=\"/", &format!("<form action=\"./{up}"), 1))
 }
 
-/// A problem for a terminal: its code, what it means, what to do, and how programs see it.
+/// Renders an error code's page for a terminal: code, title, status, `retry` and `effect`, then the explanation.
 fn plain(code: Code, page: &str) -> String {
     let word = |word: serde_json::Result<String>| word.unwrap_or_default().replace('"', "");
     let (retry, effect) =
         (word(serde_json::to_string(&code.retry())), word(serde_json::to_string(&code.effect())));
     let head =
         format!("{code}\n\n{}.\n\nstatus: {}\nretry: {retry}\neffect: {effect}", code.title(), code.status());
-    // What is said above is not said again.
+    // Skip the lines that repeat the header above, and code fences.
     let said = [format!("`{code}`"), "- retry:".to_owned(), "- effect:".to_owned(), "```".to_owned()];
     let body = page.lines().skip(1).filter(|line| !said.iter().any(|said| line.starts_with(said)));
     let prose = body.collect::<Vec<_>>().join("\n").replace("**", "").replace('`', "");
     format!("{head}\n\n{}\n", prose.trim())
 }
 
-/// A page by the name in its address; that of a folder is its `README`.
+/// Finds a page by its URL name. A folder resolves to its `README`.
 fn find(name: &str) -> Option<(&'static str, &'static str)> {
     let of_folder = format!("{}/README", name.strip_suffix('/').unwrap_or(name));
     PAGES.iter().find(|(page, _)| *page == name || *page == of_folder).copied()
 }
 
-/// Where a page is served.
+/// Returns the URL path at which a page is served.
 fn address(name: &str) -> String {
     match name.strip_prefix("reference/errors/").filter(|code| *code != "README") {
         Some(code) => format!("/problems/{code}"),
@@ -151,7 +159,7 @@ fn title(text: &str) -> &str {
     text.lines().next().unwrap_or_default().trim_start_matches('#').trim()
 }
 
-/// A search form and the contents, for beside a page.
+/// Renders the sidebar: a search form and the table of contents.
 pub fn contents() -> String {
     let mut nav = String::from(
         "<form action=\"/docs\"><input type=\"search\" name=\"q\" placeholder=\"Search\" aria-label=\"Search\"></form>",
@@ -162,11 +170,11 @@ pub fn contents() -> String {
             let _ = write!(nav, "<a href=\"{}\">{}</a>", address(name), html::escaped(title(text)));
         }
     }
-    nav.push_str("<a href=\"/docs\">Every endpoint</a>");
+    nav.push_str("<a href=\"/docs\">API reference</a>");
     nav
 }
 
-/// A whole page of HTML.
+/// Wraps `main` in a complete HTML page with the sidebar.
 fn framed(title: &str, main: &str) -> String {
     openapi::page::framed(title, &contents(), main)
 }

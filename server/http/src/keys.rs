@@ -1,4 +1,4 @@
-//! ① Keys over HTTP: one key, or many at `/v1/kv`.
+//! Handlers for `/v1/kv`: read, write and delete single keys, and dispatch range requests.
 
 mod body;
 mod conditions;
@@ -28,11 +28,11 @@ pub use conditions::precondition;
 /// Length of the path before a key: `/v1/kv/`.
 const BEFORE_KEY: usize = "/v1/kv/".len();
 
-/// Every request for `/v1/kv` and `/v1/kv/{*key}`.
+/// Handles every request for `/v1/kv` and `/v1/kv/{*key}`.
 pub async fn serve(mut call: Call) -> Answer {
     let exact = if call.uri.path().len() > BEFORE_KEY { None } else { call.query.bytes("key") };
     let Some(key) = key_of(&call, exact)? else {
-        // Boxed, so that the futures of the hot calls stay small; likewise below.
+        // Boxed, like the other rare paths below, so that the futures of the hot paths stay small.
         return Box::pin(list::serve(call)).await;
     };
     let need = match call.method {
@@ -51,10 +51,12 @@ pub async fn serve(mut call: Call) -> Answer {
 }
 
 fn method_not_allowed(allowed: &'static str) -> Refused {
-    Problem::new(Code::MethodNotAllowed, format!("the path takes {allowed}")).with("allowed", allowed).into()
+    Problem::new(Code::MethodNotAllowed, format!("method not allowed; this path accepts {allowed}"))
+        .with("allowed", allowed)
+        .into()
 }
 
-/// The key named by the path or by `key=`; `None` for the whole family.
+/// Returns the key named by the path or by `key=`, or `None` for a range request.
 fn key_of(call: &Call, exact: Option<Vec<u8>>) -> Answer<Option<Key>> {
     let path = call.uri.path();
     let name = match exact {
@@ -66,10 +68,11 @@ fn key_of(call: &Call, exact: Option<Vec<u8>>) -> Answer<Option<Key>> {
     Ok(Some(Key::new(Family::KV, &name)))
 }
 
-/// The limit is on what is written here. Clients of etcd make longer keys, which are read and deleted like all others.
+/// Checks that a key is not empty and, if `is_bounded`, not too long. The length limit applies only to writes: etcd
+/// clients can create longer keys, which must remain readable and deletable.
 pub fn check_key(name: &[u8], is_bounded: bool) -> Answer<()> {
     if name.is_empty() || (is_bounded && name.len() > limits::KEY_BYTES) {
-        let detail = format!("1 to {} bytes actual={}", limits::KEY_BYTES, name.len());
+        let detail = format!("must be 1 to {} bytes actual={}", limits::KEY_BYTES, name.len());
         return Err(Problem::invalid("path", "key", detail).into());
     }
     Ok(())
@@ -92,7 +95,9 @@ async fn read(mut call: Call, key: Key) -> Answer {
     call.query.done()?;
     let wanted = Wanted { key, at, format, if_match, if_none_match };
     match poll {
-        Some(_) if at.is_some() => Err(bad_query("wait", "not with revision: the past does not change")),
+        Some(_) if at.is_some() => {
+            Err(bad_query("wait", "cannot be combined with revision, because a past revision never changes"))
+        }
         Some(poll) => {
             let selection = Selection::Key(wanted.key.clone());
             let answer = move |edge: &Edge, quiet: Option<Revision>| match quiet {
@@ -108,7 +113,7 @@ async fn read(mut call: Call, key: Key) -> Answer {
     }
 }
 
-/// A read of one key, once this node is where it may look.
+/// The parameters of a single-key read, which is performed once this node is fresh enough.
 struct Wanted {
     key: Key,
     at: Option<Revision>,
@@ -143,7 +148,7 @@ async fn put(mut call: Call, key: Key) -> Answer {
     let keep = call.query.flag("keep_session")?.unwrap_or(false);
     let return_previous = previous(&mut call)?;
     if keep && ephemeral.is_some() {
-        return Err(bad_query("keep_session", "not together with session, ttl or hold"));
+        return Err(bad_query("keep_session", "cannot be combined with session, ttl or hold"));
     }
     let bytes = call.value().await?;
     let content_type = content_type(&call.headers, &bytes)?;
@@ -161,12 +166,12 @@ async fn put(mut call: Call, key: Key) -> Answer {
     Ok(body::written(status, &done, valid_for, return_previous))
 }
 
-/// `return=previous`
+/// Parses `return=previous`.
 fn previous(call: &mut Call) -> Answer<bool> {
     Ok(call.query.word("return", &[("previous", true), ("none", false)])?.unwrap_or(false))
 }
 
-/// How long the session is good for that was opened for a key; who named one knows.
+/// Returns the validity of the private session opened for a key. A client that passed its own session already knows it.
 async fn valid_for(
     call: &Call,
     private: Option<(SessionId, Span)>,
@@ -187,16 +192,16 @@ async fn delete(mut call: Call, key: Key) -> Answer {
     Ok(body::deleted(&key, &app::delete(&call.edge, caller, delete).await?, return_previous))
 }
 
-/// `POST /v1/kv/{dir}/`: the server names the key, in order.
+/// `POST /v1/kv/{dir}/`: creates a sequential key whose name the server assigns.
 async fn append(mut call: Call, key: Key) -> Answer {
     let Some((b'/', directory)) = key.name().split_last() else {
-        let problem = Problem::new(Code::MethodNotAllowed, "POST needs a path that ends with a slash");
+        let problem = Problem::new(Code::MethodNotAllowed, "POST requires a path that ends with a slash");
         return Err(problem.with("allowed", "GET, HEAD, PUT, DELETE").into());
     };
-    // A slash and twenty digits follow.
+    // The server appends a slash and twenty digits.
     if directory.is_empty() || directory.len() + 21 > limits::KEY_BYTES {
         let detail = format!(
-            "1 to {} bytes before the closing slash actual={}",
+            "must be 1 to {} bytes before the trailing slash actual={}",
             limits::KEY_BYTES - 21,
             directory.len()
         );
@@ -222,7 +227,7 @@ async fn append(mut call: Call, key: Key) -> Answer {
     Ok(response)
 }
 
-/// A key as it can stand in a path: slashes stay, all else that is special is escaped.
+/// Percent-encodes a key for use in a URL path, leaving its slashes unescaped.
 pub fn escape_key(name: &[u8]) -> String {
     const SPECIAL: &percent_encoding::AsciiSet =
         &percent_encoding::NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'~');

@@ -1,4 +1,4 @@
-//! ① Latches over HTTP: make, count down, await.
+//! Handlers for `/v1/latches`: create, count down, await and delete latches.
 
 mod body;
 
@@ -35,10 +35,10 @@ pub async fn create(mut call: Call) -> Answer {
         None if members.is_empty() => return Err(bad_body("count or members is required")),
         None => members.len() as u64,
         Some(count) if !members.is_empty() && count != members.len() as u64 => {
-            return Err(bad_body("count is the number of members, if there are any"));
+            return Err(bad_body("count must equal the number of members"));
         }
         Some(count) if !(1..=COUNT_MAX).contains(&count) => {
-            return Err(bad_body(format!("count: a whole number min=1 max={COUNT_MAX}")));
+            return Err(bad_body(format!("count: must be an integer min=1 max={COUNT_MAX}")));
         }
         Some(count) => count,
     };
@@ -49,19 +49,19 @@ pub async fn create(mut call: Call) -> Answer {
     Ok(respond::done(&done, status, &body::latch(&name, done.outcome.latch.clone())))
 }
 
-/// Declared members, in order.
+/// Validates the declared members of a latch or barrier, and sorts them.
 pub fn members(names: Vec<String>) -> Answer<Vec<Box<str>>> {
     let mut members = check_names("members", names, MEMBERS)?;
     members.sort();
     Ok(members)
 }
 
-/// How long an object shall stay after its last use.
+/// Validates the `ttl` of a latch or barrier: how long it is kept after its last use.
 pub fn ttl(ttl: Option<Span>) -> Answer<Option<Millis>> {
     match ttl.map(Span::as_millis) {
         Some(ttl) if !LASTING_MS.contains(&ttl) => {
             let [least, most] = [*LASTING_MS.start(), *LASTING_MS.end()].map(Span::from_millis_saturating);
-            Err(bad_body(format!("ttl: min={least} max={most}")))
+            Err(bad_body(format!("ttl: out of range min={least} max={most}")))
         }
         ttl => Ok(ttl.map(Millis)),
     }
@@ -90,7 +90,8 @@ pub async fn delete_named(mut call: Call) -> Answer {
     Ok(respond::deleted(&app::delete_named(&call.edge, &caller, &prefix).await?))
 }
 
-/// `POST /v1/latches/{name}/await`: 200 once it is open; 409 if it is not in time, or 202 with `keep=true`.
+/// `POST /v1/latches/{name}/await`: returns 200 once the latch is open. On timeout it returns 409, or 202 with
+/// `keep=true`.
 pub async fn wait(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let wait = call.wait()?.unwrap_or_default();

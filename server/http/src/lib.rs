@@ -1,6 +1,14 @@
-//! ① ⑦ Calls over HTTP with JSON: what was asked is read, one call is made, and the answer is written.
+//! The HTTP and JSON API of a node. A handler parses its request, makes one call to `coracle_app`, and writes the
+//! response.
 //!
-//! What is routed stands in the tables of [`routes`].
+//! A request passes through these modules in order:
+//!
+//! 1. `listener` accepts connections and speaks HTTP/1.1 and HTTP/2.
+//! 2. `middleware` applies admission control, checks `Host` and `Origin`, authenticates, and traces the request.
+//! 3. [`routes`] finds the handler. Its tables also produce the OpenAPI document.
+//! 4. `handlers` has one module per resource type. Handlers parse with `request` and serialize with `response`.
+//!
+//! `metrics` renders `/metrics`, and `docs` serves the manual.
 
 mod ask;
 mod door;

@@ -1,4 +1,4 @@
-//! ① Locks over HTTP: acquire one or several, release, renew, transfer, break, configure, look.
+//! Handlers for `/v1/locks`: acquire one or several locks, release, renew, transfer, break, configure and inspect them.
 
 mod body;
 
@@ -38,7 +38,7 @@ pub async fn acquire(mut call: Call) -> Answer {
     let (owner, note) = (owner(&mut call)?, note(&mut call)?);
     let asked = Asked::of(&mut call)?;
     if convert && reentrant {
-        return Err(bad_query("convert", "not together with reentrant"));
+        return Err(bad_query("convert", "cannot be combined with reentrant"));
     }
     if convert || reentrant {
         call.claim(false)?;
@@ -57,13 +57,13 @@ pub async fn acquire(mut call: Call) -> Answer {
     claims::answer(call, asked, &bytes, claim).await
 }
 
-/// `POST /v1/locks`: all of these locks at once, or a place in all their lines.
+/// `POST /v1/locks`: acquires several locks atomically, or joins the wait queues of all of them.
 pub async fn acquire_many(mut call: Call) -> Answer {
     let owner = owner(&mut call)?;
     let asked = Asked::of(&mut call)?;
     let (body, bytes) = call.json::<api::AcquireMany>().await?;
     if body.items.is_empty() || body.items.len() > TOGETHER {
-        return Err(bad_body(format!("items: 1 to {TOGETHER} locks actual={}", body.items.len())));
+        return Err(bad_body(format!("items: must list 1 to {TOGETHER} locks actual={}", body.items.len())));
     }
     call.edge.learn_spelling(call.deadline).await?;
     let mut locks = Vec::with_capacity(body.items.len());
@@ -112,7 +112,7 @@ pub async fn transfer(mut call: Call) -> Answer {
     Ok(renewed(&app::transfer(&call.edge, caller, claim, to).await?))
 }
 
-/// `DELETE /v1/locks/{name}`: an operator ends every hold.
+/// `DELETE /v1/locks/{name}`: breaks the lock by ending every hold.
 pub async fn break_all(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let reason = claims::reason(&mut call)?;
@@ -121,7 +121,7 @@ pub async fn break_all(mut call: Call) -> Answer {
     Ok(respond::done(&broken, StatusCode::OK, &body::broken(&broken)))
 }
 
-/// `PUT /v1/locks/{name}`: configure; `{}` forgets the configuration.
+/// `PUT /v1/locks/{name}`: sets the lock's configuration. `{}` removes it.
 pub async fn configure(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let (body, bytes) = call
@@ -132,7 +132,7 @@ pub async fn configure(mut call: Call) -> Answer {
     let time = |what: &str, span: Option<Span>, most: u64| match span {
         Some(span) if span.as_millis() > most => {
             let most = Span::from_millis_saturating(most);
-            Err(bad_body(format!("{what}: at most {most} actual={span}")))
+            Err(bad_body(format!("{what}: must be at most {most} actual={span}")))
         }
         span => Ok(Millis(span.unwrap_or_default().as_millis())),
     };

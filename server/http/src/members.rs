@@ -1,4 +1,4 @@
-//! ① Members over HTTP: list, admit, promote, transfer, remove.
+//! Handlers for `/v1/members`: list, add, promote and remove cluster members, and transfer leadership.
 
 mod body;
 
@@ -19,7 +19,7 @@ use crate::say::respond;
 
 pub use body::role;
 
-/// Where the id is in `/v1/members/{id}`.
+/// Index of the ID segment in `/v1/members/{id}`.
 const ID: usize = 2;
 
 /// `GET /v1/members`
@@ -43,7 +43,7 @@ pub async fn show(call: Call) -> Answer {
     Ok(respond::json(StatusCode::OK, cluster::status(&call.edge).revision, &body::member(&member)))
 }
 
-/// `POST /v1/members` also takes `peer_url`, with or without a scheme.
+/// The node to add. Give its peer address as `peer` (`HOST:PORT`) or as `peer_url`, with or without a scheme.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "MemberAdd")]
@@ -56,13 +56,14 @@ pub struct Add {
     peer_url: Option<String>,
     #[serde(default)]
     client_url: String,
-    /// Public key of its data directory, 64 hex digits: who asks again with the same one is the same member.
+    /// The public key of the node's data directory, as 64 hex digits. A repeated request with the same key refers to
+    /// the same member.
     #[serde(default)]
     #[schemars(regex(pattern = "^[0-9a-f]{64}$"))]
     key: Option<String>,
 }
 
-/// `POST /v1/members`: admit a learner.
+/// `POST /v1/members`: adds a learner.
 pub async fn add(mut call: Call) -> Answer {
     let (body, bytes) = call.json::<Add>().await?;
     let member = member(body)?;
@@ -86,13 +87,13 @@ fn member(body: Add) -> Answer<Member> {
     let peer = match (body.peer, body.peer_url) {
         (Some(peer), None) => peer,
         (None, Some(url)) => url.split("://").last().unwrap_or_default().trim_end_matches('/').to_owned(),
-        _ => return Err(bad_body("one of peer and peer_url is required")),
+        _ => return Err(bad_body("exactly one of peer and peer_url is required")),
     };
     let port = peer
         .rsplit_once(':')
         .and_then(|(host, port)| (!host.is_empty()).then(|| port.parse::<u16>().ok())?);
     if port.is_none() || peer.len() > limits::NAME_BYTES || peer.chars().any(|c| c.is_control() || c == '/') {
-        return Err(bad_body("peer is HOST:PORT"));
+        return Err(bad_body("peer must have the form HOST:PORT"));
     }
     if body.client_url.len() > limits::NAME_BYTES || body.client_url.chars().any(char::is_control) {
         return Err(bad_body("client_url is too long or has control characters"));
@@ -103,7 +104,7 @@ fn member(body: Add) -> Answer<Member> {
 }
 
 fn key(text: &str) -> Answer<PublicKey> {
-    let invalid = || bad_body("key has 64 hex digits");
+    let invalid = || bad_body("key must be 64 hex digits");
     if text.len() != 64 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return Err(invalid());
     }
@@ -123,7 +124,7 @@ pub async fn promote(mut call: Call) -> Answer {
     Ok(respond::done(&done, StatusCode::OK, &body::member(&done.outcome)))
 }
 
-/// `POST /v1/members/{id}/transfer`: make it the leader.
+/// `POST /v1/members/{id}/transfer`: makes this member the leader.
 pub async fn transfer(mut call: Call) -> Answer {
     let id = id(&call)?;
     let caller = call.changes().await?;
@@ -139,10 +140,10 @@ pub async fn remove(mut call: Call) -> Answer {
     Ok(respond::done(&done, StatusCode::OK, &Removed { removed: id.to_string() }))
 }
 
-/// Answer of a removal.
+/// The result of removing a member.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "MemberRemoved")]
 pub struct Removed {
-    /// Its id, which is never used again.
+    /// The ID of the removed member, which is never reused.
     removed: String,
 }

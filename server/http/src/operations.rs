@@ -1,4 +1,4 @@
-//! ① For operators and for their tools: is it alive, is it ready, what are its limits, what has it done.
+//! Handlers for operators and their tools: liveness, readiness, limits, version, metrics and the OpenAPI document.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -25,14 +25,14 @@ use crate::routes::openapi;
 use crate::say::problem::Answer;
 use crate::say::respond;
 
-/// How long the read may take that says that a node is ready.
+/// Timeout of the linearizable read that checks readiness.
 const READY: Duration = Duration::from_secs(2);
 
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Type of the metrics.
+/// The default content type of `/metrics`.
 pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// The same for who accepts only this.
+/// The content type of `/metrics` for clients that prefer the older text format.
 const CLASSIC: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// `GET /v1/limits`
@@ -94,13 +94,13 @@ pub async fn limits(call: Call) -> Answer {
 
 /// `GET /version`
 pub async fn version(call: Call) -> Answer {
-    // Its query is not looked at: etcd's clients of version 2 send their usual one.
+    // The query is ignored, because etcd v2 clients send their usual parameters.
     let (version, etcd) = (env!("CARGO_PKG_VERSION").to_owned(), Some(coracle_app::etcd::VERSION.to_owned()));
     let body = api::Version { version, api: "v1".to_owned(), etcdserver: etcd.clone(), etcdcluster: etcd };
     Ok(respond::json(StatusCode::OK, cluster::status(&call.edge).revision, &body))
 }
 
-/// `GET /livez`: the process answers and the node has not stopped.
+/// `GET /livez`: succeeds if the process responds and the node has not stopped.
 pub async fn livez(mut call: Call) -> Answer {
     alive(&call.edge, &mut call.query)
 }
@@ -113,7 +113,7 @@ pub fn alive(edge: &Edge, query: &mut Query) -> Answer {
 const QUOTA_FULL: &str =
     "quota full: writes that add data are rejected; delete data or run `coracle cluster set --quota`";
 
-/// `GET /readyz`: a linearizable read works now, there is space, and nobody has asked the node to go.
+/// `GET /readyz`: succeeds if a linearizable read works, the disk has space, and the node is not shutting down.
 pub async fn readyz(mut call: Call) -> Answer {
     ready(&call.edge, &mut call.query, call.deadline).await
 }
@@ -127,8 +127,8 @@ pub async fn ready(edge: &Edge, query: &mut Query, deadline: Instant) -> Answer 
     report(query, checks, &warnings)
 }
 
-/// Lines of checks, `[+]name ok` or `[-]name failed: why`; 503 if one that is not excluded fails. A warning is a line
-/// that starts with `[!]`, and fails nothing.
+/// Renders one line per check, `[+]name ok` or `[-]name failed: why`. Returns 503 if a check fails that is not
+/// excluded. Warnings start with `[!]` and do not affect the status.
 pub fn report(query: &mut Query, checks: Checks, warnings: &[String]) -> Answer {
     let verbose = query.flag("verbose")?.unwrap_or(false);
     let excluded = query.texts("exclude")?.join(",");

@@ -1,5 +1,5 @@
-//! ① Queues over HTTP: look, settle deliveries, configure, control. Sending, receiving and looking at messages are in files
-//! of their own.
+//! Handlers for `/v1/queues`: inspect, configure and control queues, and settle deliveries. Sending, receiving and
+//! browsing messages are in submodules.
 
 mod body;
 mod config;
@@ -30,7 +30,7 @@ pub use send::{checked as headers, send};
 static MANY: Objects<Shown, wire::Queue> = Objects { family: &QUEUES, say: body::queue, sessions: None };
 static ONE: Objects<Shown, wire::Queue> = Objects { family: &QUEUE, say: body::queue, sessions: None };
 
-/// Spans that a queue knows.
+/// The allowed range of a queue duration whose minimum is `least`.
 fn spans(least: Millis) -> std::ops::RangeInclusive<Span> {
     Span::from_millis_saturating(least.0)..=Span::from_millis_saturating(SPAN.0)
 }
@@ -60,7 +60,7 @@ pub async fn nack(mut call: Call) -> Answer {
     let fatal = call.query.flag("fatal")?.unwrap_or(false);
     let reason = claims::reason(&mut call)?;
     if fatal && delay.is_some() {
-        return Err(bad_query("delay", "not together with fatal"));
+        return Err(bad_query("delay", "cannot be combined with fatal"));
     }
     let (receipts, bytes) = receipt::receipts(&mut call).await?;
     let delay = delay.map(|delay| Millis(delay.as_millis()));
@@ -93,7 +93,7 @@ pub async fn configure(mut call: Call) -> Answer {
     Ok(respond::done(&done, status, &done.outcome))
 }
 
-/// `DELETE /v1/queues/{q}`: its messages, those in flight too, and its configuration.
+/// `DELETE /v1/queues/{q}`: deletes the queue's configuration and messages, including those in flight.
 pub async fn delete(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let caller = call.changes().await?;
@@ -110,7 +110,7 @@ pub async fn purge(mut call: Call) -> Answer {
     Ok(respond::done(&done, StatusCode::OK, &body::count(&done)))
 }
 
-/// `POST /v1/queues/{q}/redrive`: bring dead letters back.
+/// `POST /v1/queues/{q}/redrive`: requeues dead letters.
 pub async fn redrive(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let to = call.query.text("to")?.map(|to| names::object(&call.edge, queue::NAME, &to));
@@ -123,7 +123,7 @@ pub async fn redrive(mut call: Call) -> Answer {
     Ok(respond::done(&done, StatusCode::OK, &body::count(&done)))
 }
 
-/// `POST /v1/queues/{q}/transfer`: the part of the one consumer to another session.
+/// `POST /v1/queues/{q}/transfer`: makes another session the single active consumer.
 pub async fn transfer(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let (from, to) = (call.session("session")?, call.session("to")?);
@@ -132,13 +132,13 @@ pub async fn transfer(mut call: Call) -> Answer {
     Ok(respond::done(&done, StatusCode::OK, &body::consuming(to, &done)))
 }
 
-/// `POST /v1/queues/{q}/open`: go on delivering; with `signal=NAME` or `now=true` what the generation of a barrier queue
-/// waits for.
+/// `POST /v1/queues/{q}/open`: resumes delivery. In a barrier queue, `signal=NAME` sends a signal to the filling
+/// generation, and `now=true` releases it.
 pub async fn open(mut call: Call) -> Answer {
     let signal = call.query.text("signal")?;
     let now = call.query.flag("now")?.unwrap_or(false);
     match (signal, now) {
-        (Some(_), true) => Err(bad_query("now", "not together with signal")),
+        (Some(_), true) => Err(bad_query("now", "cannot be combined with signal")),
         (Some(signal), false) => {
             check_name(&signal).map_err(|detail| bad_query("signal", detail))?;
             control(call, Act::Signal(signal.into())).await
@@ -148,12 +148,12 @@ pub async fn open(mut call: Call) -> Answer {
     }
 }
 
-/// `POST /v1/queues/{q}/close`: take, but deliver nothing.
+/// `POST /v1/queues/{q}/close`: pauses delivery. The queue still accepts messages.
 pub async fn close(call: Call) -> Answer {
     pause(call, true).await
 }
 
-/// `POST /v1/queues/{q}/break`: the generation that fills ends without being released.
+/// `POST /v1/queues/{q}/break`: ends the filling generation without releasing it.
 pub async fn break_generation(mut call: Call) -> Answer {
     let reason = claims::reason(&mut call)?;
     let words =

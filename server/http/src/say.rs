@@ -1,4 +1,4 @@
-//! ⑦ How an answer is said: JSON, problems, headers, frames of streams.
+//! Builds responses: JSON bodies, errors, headers, list cursors and stream frames.
 
 pub mod cursor;
 pub mod former;

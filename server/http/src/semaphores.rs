@@ -1,4 +1,5 @@
-//! ① Semaphores over HTTP: acquire so many permits, release, renew, transfer, break, configure, look.
+//! Handlers for `/v1/semaphores`: acquire, release, renew and transfer permits, and break, configure and inspect
+//! semaphores.
 
 mod body;
 
@@ -78,7 +79,7 @@ pub async fn transfer(mut call: Call) -> Answer {
     Ok(renewed(&app::transfer(&call.edge, caller, claim, to).await?))
 }
 
-/// `DELETE /v1/semaphores/{name}`: an operator ends every hold; the limit goes with the last waiter.
+/// `DELETE /v1/semaphores/{name}`: ends every hold. The limit is removed when the last waiter is gone.
 pub async fn break_all(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let reason = claims::reason(&mut call)?;
@@ -92,7 +93,7 @@ pub async fn configure(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let (config, bytes) = call.json::<api::SemaphoreConfig>().await?;
     if !(1..=PERMITS).contains(&config.limit) {
-        return Err(bad_body(format!("limit: 1 to {PERMITS} actual={}", config.limit)));
+        return Err(bad_body(format!("limit: must be 1 to {PERMITS} actual={}", config.limit)));
     }
     let caller = call.caller(&bytes)?;
     let done = app::configure(&call.edge, caller, &name, config.limit).await?;

@@ -1,4 +1,4 @@
-//! ① Services over HTTP: register, renew, deregister, drain, report; and their settings.
+//! Handlers for `/v1/services`: register, renew, deregister, drain and report instances, and configure services.
 
 mod address;
 mod asked;
@@ -21,10 +21,10 @@ use crate::say::problem::{Answer, bad_query};
 use crate::say::respond;
 use crate::sessions;
 
-/// Where the id is in `/v1/services/{name}/instances/{id}`.
+/// Index of the ID segment in `/v1/services/{name}/instances/{id}`.
 const ID: usize = 4;
 
-/// The instance in the path, of the generation that is asked for.
+/// Parses the instance in the path, and the optional `generation` that it must have.
 fn named(call: &mut Call) -> Answer<Named> {
     let (service, id) = (call.name(NAME)?.into(), call.name(ID)?.into());
     let generation = call.query.number("generation", 1..=u64::MAX)?.map(Revision);
@@ -37,7 +37,7 @@ pub async fn register(mut call: Call) -> Answer {
     put(call, Some(named)).await
 }
 
-/// `POST /v1/services/{name}/instances`: the server names it.
+/// `POST /v1/services/{name}/instances`: the server generates the instance's ID.
 pub async fn create(call: Call) -> Answer {
     put(call, None).await
 }
@@ -47,7 +47,7 @@ async fn put(mut call: Call, named: Option<Named>) -> Answer {
     let ephemeral = ephemeral(&mut call)?;
     let permanent = call.query.flag("permanent")?.unwrap_or(false);
     if permanent && ephemeral.is_some() {
-        return Err(bad_query("permanent", "not together with session, ttl or hold"));
+        return Err(bad_query("permanent", "cannot be combined with session, ttl or hold"));
     }
     let (registration, bytes) = call.json::<api::Registration>().await?;
     let status = registration.status.map_or(Status::Passing, asked::status);
@@ -81,7 +81,7 @@ async fn put(mut call: Call, named: Option<Named>) -> Answer {
     Ok(respond::named(response, claim))
 }
 
-/// `POST /v1/services/{name}/instances/{id}/renew`: only what is new goes into the log.
+/// `POST /v1/services/{name}/instances/{id}/renew`: only values that have changed are written to the log.
 pub async fn renew(mut call: Call) -> Answer {
     let named = named(&mut call)?;
     let news = News {
@@ -101,7 +101,7 @@ pub async fn deregister(mut call: Call) -> Answer {
     call.claim(session.is_some())?;
     let caller = call.changes().await?;
     if session.is_some() && caller.claim == ClaimId::UNNAMED {
-        return Err(bad_query("session", "only with claim"));
+        return Err(bad_query("session", "requires claim"));
     }
     Ok(respond::deleted(&app::deregister(&call.edge, caller, named, session).await?))
 }
@@ -121,7 +121,7 @@ pub async fn drain(mut call: Call) -> Answer {
 pub async fn report(mut call: Call) -> Answer {
     let named = named(&mut call)?;
     let Some(well) = call.query.word("result", &[("ok", true), ("error", false)])? else {
-        return Err(bad_query("result", "required: ok or error"));
+        return Err(bad_query("result", "required; must be ok or error"));
     };
     let caller = call.changes().await?;
     let id = named.id.clone();
@@ -150,7 +150,7 @@ pub async fn configure(mut call: Call) -> Answer {
     Ok(respond::done(&done, status, &body::service(&name, service.clone())))
 }
 
-/// `DELETE /v1/services/{name}`: back to the default settings; its instances stay.
+/// `DELETE /v1/services/{name}`: resets the settings to their defaults. The instances stay.
 pub async fn reset(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let caller = call.changes().await?;

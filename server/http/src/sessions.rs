@@ -1,4 +1,4 @@
-//! ① Sessions over HTTP: open, renew, hold, close, look.
+//! Handlers for `/v1/sessions`: open, renew, hold, close and inspect sessions.
 
 mod body;
 
@@ -25,14 +25,16 @@ use crate::forms::watch;
 use crate::say::problem::{Answer, Refused, bad_body, bad_query, too_large};
 use crate::say::{former, frame, respond, wire};
 
-/// Where the id is in `/v1/sessions/{id}`.
+/// Index of the ID segment in `/v1/sessions/{id}`.
 const ID: usize = 2;
 
 /// `POST /v1/sessions`
 pub async fn open(mut call: Call) -> Answer {
     let (body, bytes) = call.json::<api::SessionCreate>().await?;
     let ttl = match (call.query.span("ttl", ttl_range())?, body.ttl) {
-        (Some(_), Some(_)) => return Err(bad_query("ttl", "given in the body too")),
+        (Some(_), Some(_)) => {
+            return Err(bad_query("ttl", "is also given in the body; send only one of them"));
+        }
         (Some(ttl), None) => ttl,
         (None, ttl) => {
             within("ttl", ttl, ttl_range())?;
@@ -40,7 +42,9 @@ pub async fn open(mut call: Call) -> Answer {
         }
     };
     let name = match (call.query.text("name")?, body.name) {
-        (Some(_), Some(_)) => return Err(bad_query("name", "given in the body too")),
+        (Some(_), Some(_)) => {
+            return Err(bad_query("name", "is also given in the body; send only one of them"));
+        }
         (name, None) | (None, name) => name.unwrap_or_default(),
     };
     if !name.is_empty() {
@@ -51,7 +55,7 @@ pub async fn open(mut call: Call) -> Answer {
     let is_held = call.query.flag("hold")?.unwrap_or(false);
     let on_disconnect = call.query.word("on_disconnect", &[("grace", false), ("expire", true)])?;
     if on_disconnect.is_some() && !is_held {
-        return Err(bad_query("on_disconnect", "only with hold=true"));
+        return Err(bad_query("on_disconnect", "requires hold=true"));
     }
     let hold = is_held.then_some(Hold { ttl, expire_at_once: on_disconnect == Some(true) });
     let opening = hold.map(|hold| holds::opening(&mut call, hold)).transpose()?;
@@ -81,10 +85,10 @@ pub async fn open(mut call: Call) -> Answer {
     Ok(response)
 }
 
-/// The stream of what was written at a revision and lives with the session: a key, an instance, a member.
+/// Opens the hold stream for a key, instance or group member that was just written and attached to a session.
 pub async fn written(call: &Call, opening: Opening, done: Done<SessionId>) -> Answer {
     let kept = Kept::written(&call.edge, done.outcome, done.revision);
-    // Boxed: a plain put shall not be the larger for it.
+    // Boxed, so that it does not enlarge the future of a plain put.
     Box::pin(held(call, opening, done, kept)).await
 }
 
@@ -95,13 +99,13 @@ async fn held(call: &Call, opening: Opening, done: Done<SessionId>, kept: Kept) 
     Ok(holds::response(reader, done.revision, stream, body::taken))
 }
 
-/// A duration of the body, within its bounds if it is given.
+/// Checks that a duration in the body, if present, is within `range`.
 fn within(name: &str, span: Option<Span>, range: RangeInclusive<Span>) -> Answer<()> {
     match span.filter(|span| !range.contains(span)) {
         None => Ok(()),
         Some(span) => {
             let (min, max) = (range.start(), range.end());
-            Err(bad_body(format!("{name} out of range min={min} max={max} actual={span}")))
+            Err(bad_body(format!("{name}: out of range min={min} max={max} actual={span}")))
         }
     }
 }
@@ -117,7 +121,7 @@ fn meta_text(meta: &BTreeMap<String, String>) -> Answer<Box<str>> {
     Ok(text.into())
 }
 
-/// The id in the path; what is no id names no session.
+/// Parses the session ID in the path. A malformed ID is reported as a session that does not exist.
 fn id(call: &Call) -> Answer<SessionId> {
     let name = call.name(ID)?;
     Ok(name.parse().map_err(|()| app::not_found(&name))?)
@@ -134,14 +138,14 @@ pub async fn renew(mut call: Call) -> Answer {
     Ok(body::renewed(renewed, former::asks(&call.headers).then_some(&call.edge.aliases)))
 }
 
-/// What a renewal says beside that the session lives.
+/// Validates the progress and metadata that a renewal can carry.
 fn update(id: SessionId, body: &api::SessionRenew) -> Answer<UpdateSession> {
     if body.progress.as_ref().is_some_and(|p| p.percent > 100) {
-        return Err(bad_body("progress.percent: 0 to 100"));
+        return Err(bad_body("progress.percent: must be 0 to 100"));
     }
     let note = body.progress.as_ref().and_then(|p| p.note.as_deref());
     if note.is_some_and(|note| note.len() > limits::NAME_BYTES) {
-        return Err(bad_body(format!("progress.note: at most {} bytes", limits::NAME_BYTES)));
+        return Err(bad_body(format!("progress.note: must be at most {} bytes", limits::NAME_BYTES)));
     }
     let (progress, note) = (body.progress.as_ref().map(|p| p.percent), note.map(Into::into));
     let meta = body.meta.as_ref().map(meta_text).transpose()?;
@@ -178,7 +182,7 @@ pub async fn close(mut call: Call) -> Answer {
     });
     let mut response = answer.unwrap_or_else(|fault| Refused::from(fault).into_response());
     if is_foreign {
-        response.extensions_mut().insert(Noted("the session of another".to_owned(), None));
+        response.extensions_mut().insert(Noted("the session belongs to another principal".to_owned(), None));
     }
     Ok(response)
 }
@@ -186,12 +190,12 @@ pub async fn close(mut call: Call) -> Answer {
 /// `GET /v1/sessions/{id}`
 pub async fn show(mut call: Call) -> Answer {
     let id = id(&call)?;
-    // What comes and goes of what hangs on it is news of the session, too.
+    // A change of what is attached to the session also counts as a change of the session.
     let selection = Selection::Session(id);
     if let Some(watching) = watch::asked(&mut call)? {
         let names = look::only(id.to_string());
         let (family, pass) = (Many { names, show: told(&call), whole: None }, call.pass.clone());
-        // Whoever may see it may see what it says; and it may have had no owner.
+        // A client that may read the session may read its events, even if the session had no owner.
         let event: watch::Told = Box::new(move |out, event| {
             (event.key.family() == Family::SESSION || pass.sight().event(event))
                 && frame::any_event(out, event)
@@ -224,7 +228,7 @@ pub async fn list(mut call: Call) -> Answer {
         let scope = watch::Scope::family(selection, Many { names, show: told(&call), whole: None }, event);
         return watch::open(call, watching, scope).await;
     }
-    // That it is woken would tell of the sessions of others.
+    // Being woken by a long poll would reveal activity in other principals' sessions.
     if call.query.has(&["wait"]) || call.preferred_wait().is_some() {
         call.demand(|| Verb::Read.on(Names::all(Family::SESSION))).await?;
     }
@@ -240,7 +244,7 @@ pub async fn list(mut call: Call) -> Answer {
     Ok(page.with::<api::Session>(sessions).answer())
 }
 
-/// A session in the snapshot of a stream, which shows few at a time.
+/// Returns the function that renders a session in a watch snapshot, which is sent a few sessions at a time.
 fn told(call: &Call) -> impl look::Show<api::Session> + use<> {
     let pass = call.pass.clone();
     move |view: View<'_>, id: &str| {

@@ -1,4 +1,4 @@
-//! ① The whole state as a file, over HTTP.
+//! Handler for downloading a backup of the whole state.
 
 use coracle_api::OCTET_STREAM;
 use coracle_app::backup;
@@ -11,7 +11,7 @@ use crate::say::respond;
 
 const RAW_BYTES: HeaderName = HeaderName::from_static("coracle-raw-bytes");
 
-/// `GET /v1/snapshot`. What fails behind the head breaks the answer off, without its last chunk.
+/// `GET /v1/snapshot`: if an error occurs after the headers are sent, the response is aborted without its final chunk.
 pub async fn save(mut call: Call) -> Answer {
     let freshness = call.reading()?;
     call.query.done()?;

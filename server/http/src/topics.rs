@@ -1,4 +1,5 @@
-//! ① Topics over HTTP: look, set bounds, delete; messages and subscriptions in their own files.
+//! Handlers for `/v1/topics`: inspect and delete topics, and set their retention. Messages and subscriptions are in
+//! submodules.
 
 mod body;
 pub mod messages;
@@ -52,15 +53,15 @@ pub async fn configure(mut call: Call) -> Answer {
     Ok(respond::done(&done, status, &done.outcome))
 }
 
-/// The bounds that are asked for, and those of `base` for the rest.
+/// Builds the retention limits from `config`, taking omitted ones from `base`.
 fn retention(config: &api::TopicConfig, base: &Retention) -> Answer<Retention> {
-    // Zero is no bound.
+    // Zero means no limit.
     let bound = |most: u64| (most > 0).then_some(most);
     let max_per_key = config.max_per_key.map_or(base.max_per_key, bound);
     if max_per_key.is_some_and(|most| most > PER_KEY) {
-        return Err(bad_body(format!("max_per_key: at most {PER_KEY}")));
+        return Err(bad_body(format!("max_per_key: must be at most {PER_KEY}")));
     }
-    // A table of current values is not forgotten by the clock, unless it is asked for.
+    // A table of current values has no age limit, unless one was requested.
     let becomes_table = max_per_key.is_some() && base.max_per_key.is_none();
     let age = if becomes_table && base.max_age == Retention::default().max_age { None } else { base.max_age };
     Ok(Retention {

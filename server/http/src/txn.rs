@@ -1,4 +1,4 @@
-//! ① Transactions over HTTP: `{"if":[..],"then":[..],"else":[..]}`.
+//! Handler for `/v1/txn`, which runs a transaction of the form `{"if":[..],"then":[..],"else":[..]}`.
 
 mod body;
 mod parts;
@@ -86,13 +86,13 @@ fn too_many(what: &str, actual: usize) -> Refused {
     Problem::new(Code::TooManyOps, detail).with("max", limits::OPERATIONS).with("actual", actual).into()
 }
 
-/// No key may be changed twice: which of the two would win?
+/// Rejects a branch that changes a key twice, because it would be unclear which change wins.
 fn unique(operations: &[api::Operation]) -> Answer<()> {
     let mut seen = HashSet::new();
     for operation in operations {
         let key = match operation {
             api::Operation::Put { key, .. } | api::Operation::Delete { key } => key,
-            // What recipes do to one object in one entry is done one after the other.
+            // Recipe operations on the same object are applied in order, so they may repeat.
             api::Operation::Get { .. }
             | api::Operation::DeletePrefix { .. }
             | api::Operation::Release { .. }

@@ -1,4 +1,4 @@
-//! ① Bodies: read within their limit and time, with and without a length.
+//! Reads request bodies, with or without a `Content-Length`, within their size limit and the body timeout.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -20,15 +20,15 @@ use crate::door::message::{Incoming, Request};
 use crate::routes::router;
 use crate::say::problem::{Answer, Refused, bad_body, too_large};
 
-/// Largest JSON body that is not a bare value: a transaction of 128 operations may carry several values.
+/// Size limit for JSON bodies other than raw values. It allows several values in a transaction of 128 operations.
 pub const JSON_BYTES: usize = 4 * 1024 * 1024;
-/// Of a body over its limit so much is still read, so that its connection stays usable.
+/// The most bytes that are discarded from a rejected body in order to keep its connection usable.
 pub const DRAIN_BYTES: u64 = 16 * 1024 * 1024;
-/// And for so long.
+/// The longest time spent discarding a rejected body.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 impl Call {
-    /// The whole body, at most `max` bytes; `limit` names the limit.
+    /// Reads the whole body. If it exceeds `max` bytes, fails with `too_large` and reports `limit` as the limit's name.
     pub async fn read_body(&mut self, limit: &'static str, max: usize) -> Answer<Bytes> {
         let announced =
             self.headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
@@ -42,19 +42,21 @@ impl Call {
             return Err(too_large(limit, max as u64, Some(actual)));
         }
         let timeout = crate::ask::call::body_timeout(&self.edge);
-        // Nearly every body is there already: no timer for those.
+        // Most bodies have already arrived, so poll once before paying for a timer.
         let mut collecting = pin!(collect(body, limit, max, &self.edge.unsent, &mut self.taken_in));
         match poll_fn(|context| Poll::Ready(collecting.as_mut().poll(context))).await {
             Poll::Ready(done) => done,
             Poll::Pending => match tokio::time::timeout(timeout, collecting).await {
                 Ok(done) => done,
-                Err(_) => Err(bad_body("the body did not come in time")),
+                Err(_) => Err(bad_body("timed out waiting for the request body")),
             },
         }
     }
 
-    /// The body of a request that has none: read, so that the connection stays usable, and ignored if it is small and not
-    /// meant for the call. A webhook sends one whatever it calls.
+    /// Reads the body of a request to an endpoint that expects none, so that the connection stays usable.
+    ///
+    /// Webhooks send a body to every endpoint, so up to 64 KiB are ignored. A body that contains one of the endpoint's
+    /// query parameters is rejected.
     pub async fn no_body(&mut self) -> Answer<Bytes> {
         let body = self.read_body("body_bytes", 64 * 1024).await?;
         if !body.is_empty() {
@@ -65,7 +67,7 @@ impl Call {
         Ok(body)
     }
 
-    /// As [`forget`], and without a place among the requests that are worked on.
+    /// Discards the body like [`discard`], after releasing this request's admission slot.
     pub async fn forget_body(&mut self) {
         self.admitted = None;
         if let Some(body) = self.body.take().filter(|_| !self.headers.contains_key(header::EXPECT)) {
@@ -73,12 +75,12 @@ impl Call {
         }
     }
 
-    /// A bare value of at most the configured size.
+    /// Reads a raw value of at most the configured `max_value` bytes.
     pub async fn value(&mut self) -> Answer<Bytes> {
         let max = usize::try_from(self.edge.config.max_value.0).unwrap_or(usize::MAX);
         let value = self.read_body("value_bytes", max).await?;
         check_bare(&self.headers)?;
-        // A session that is opened with the value is good from now on, not from the first byte on.
+        // A session opened with this value counts its TTL from the end of the upload, not from its first byte.
         self.received = Instant::now();
         Ok(value)
     }
@@ -96,7 +98,7 @@ async fn collect(
     while !body.is_end_stream()
         && let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
     {
-        let frame = frame.map_err(|e| bad_body(format!("the body is broken: {e}")))?;
+        let frame = frame.map_err(|e| bad_body(format!("failed to read the request body: {e}")))?;
         let Ok(data) = frame.into_data() else { continue };
         let so_far = rest.as_ref().map_or(first.len(), BytesMut::len);
         if so_far + data.len() > max {
@@ -107,7 +109,11 @@ async fn collect(
             && !taken_in.get_or_insert_with(|| TakenIn::nothing(unsent.clone())).take_in(data.len())
         {
             drain(body).await;
-            return Err(Problem::new(Code::Overloaded, "too many large requests at once").into());
+            return Err(Problem::new(
+                Code::Overloaded,
+                "too many large requests are in progress; retry later",
+            )
+            .into());
         }
         match &mut rest {
             Some(rest) => rest.extend_from_slice(&data),
@@ -123,8 +129,8 @@ async fn collect(
     Ok(rest.map_or(first, BytesMut::freeze))
 }
 
-/// The body is what it is meant to be, whole and not wrapped in anything. Asked once it is read, so that its sender hears
-/// the answer.
+/// Rejects multipart, compressed and partial bodies. Call it after reading the body, so that the client receives the
+/// error.
 pub fn check_bare(headers: &HeaderMap) -> Answer<()> {
     for (name, value) in headers {
         let is = |word: &str| {
@@ -133,18 +139,18 @@ pub fn check_bare(headers: &HeaderMap) -> Answer<()> {
         };
         let detail = match *name {
             header::CONTENT_TYPE if is("multipart/form-data") => {
-                "a form is not taken: send the file itself, as curl --data-binary @FILE does"
+                "multipart forms are not supported; send the file as the body, for example with curl --data-binary @FILE"
             }
-            // Some programs name their character set here.
+            // Some clients put their character set in this header.
             header::CONTENT_ENCODING if ["", "identity", "utf-8", "utf8"].into_iter().any(is) => continue,
             header::CONTENT_ENCODING | header::TRANSFER_ENCODING if !is("chunked") => {
-                "an encoded body is not taken: send it unpacked, or without this header to store it packed"
+                "encoded bodies are not supported; send the body uncompressed, or omit this header to store it compressed"
             }
             header::CONTENT_RANGE => {
                 return Err(Problem::invalid(
                     "header",
                     "content-range",
-                    "a part is not taken: send all of it",
+                    "partial uploads are not supported; send the whole value",
                 )
                 .into());
             }
@@ -155,18 +161,20 @@ pub fn check_bare(headers: &HeaderMap) -> Answer<()> {
     Ok(())
 }
 
-/// Read what a refused request still sends: a connection that is closed on a client that sends is reset, and takes the
-/// answer along. Who asked whether to send has sent nothing.
+/// Discards the body of a rejected request.
+///
+/// Closing a connection while the client is still sending resets it, and the client loses the response. A client that
+/// sent `Expect` has not started its body, so nothing is read.
 pub async fn forget(request: Request) {
     if !request.headers().contains_key(header::EXPECT) {
         drain(request.into_body()).await;
     }
 }
 
-/// Read and forget, within reason: whoever still sends after that loses its connection.
+/// Discards up to [`DRAIN_BYTES`] for up to [`DRAIN_TIME`]. A client that sends more loses its connection.
 async fn drain(mut body: Incoming) {
     let mut left = DRAIN_BYTES;
-    // Nearly every body is there already: neither a timer nor a box for those.
+    // Most bodies have already arrived, so poll once before paying for a timer and a box.
     if poll_fn(|context| Poll::Ready(skip(&mut body, &mut left, context))).await.is_pending() {
         let reading = poll_fn(|context| skip(&mut body, &mut left, context));
         let _ = Box::pin(tokio::time::timeout(DRAIN_TIME, reading)).await;
@@ -185,25 +193,27 @@ fn skip(body: &mut Incoming, left: &mut u64, context: &mut Context<'_>) -> Poll<
     Poll::Ready(())
 }
 
-/// The content type to store with a raw body: what was given, unless it is what `curl` says for want of anything.
+/// Returns the content type to store with a raw body. If the header is missing or has curl's default form type, the
+/// body is text if it is UTF-8 and binary otherwise.
 pub fn content_type(headers: &HeaderMap, body: &[u8]) -> Answer<ContentType> {
     let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(untyped(body)) };
-    let given = given.to_str().map_err(|_| invalid_type("not visible ASCII"))?.trim();
+    let given =
+        given.to_str().map_err(|_| invalid_type("must contain only visible ASCII characters"))?.trim();
     let essence = given.split(';').next().unwrap_or_default().trim();
     if given.is_empty() || essence.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
         return Ok(untyped(body));
     }
     if given.len() > 255 {
-        return Err(invalid_type("over 255 bytes"));
+        return Err(invalid_type("must be at most 255 bytes"));
     }
     let (kind, subtype) = essence.split_once('/').unwrap_or_default();
     if kind.is_empty() || subtype.is_empty() || essence.contains([' ', '"', ',']) {
-        return Err(invalid_type("not a media type"));
+        return Err(invalid_type("must be a media type, such as application/json"));
     }
     Ok(named(given, body))
 }
 
-/// A content type by its name.
+/// Converts a media type to its stored representation.
 pub fn named(given: &str, body: &[u8]) -> ContentType {
     if given.eq_ignore_ascii_case("application/json") {
         ContentType::Json

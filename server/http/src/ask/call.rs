@@ -1,4 +1,4 @@
-//! ① One request on its way through: who asks, for what, until when.
+//! Defines [`HttpCall`], which carries one request to its handler together with its auth context and deadline.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -20,10 +20,10 @@ use crate::door::link::Link;
 use crate::door::message::{Incoming, Request};
 use crate::say::problem::{Answer, bad_body, bad_query};
 
-/// Waits are at most this long.
+/// The longest `wait` that a request may specify.
 pub const WAIT_MAX: Span = match Span::from_secs(600) {
     Some(span) => span,
-    None => panic!("ten minutes are a span"),
+    None => panic!("ten minutes is a valid duration"),
 };
 
 const PREFER: HeaderName = HeaderName::from_static("prefer");
@@ -32,15 +32,15 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 pub const CLAIM: HeaderName = HeaderName::from_static("coracle-claim");
 pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// What a connection knows about its client.
+/// Information about the client, shared by all requests on its connection.
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub visitor: Arc<Visitor>,
-    /// Over TLS.
+    /// Whether the connection uses TLS.
     pub secure: bool,
-    /// The address of this machine that it has reached.
+    /// The local address that the client connected to.
     pub reached: Option<IpAddr>,
-    /// The host of its first request that was for one of ours.
+    /// The first `Host` on this connection that passed the host check, cached to skip the check next time.
     pub host: OnceLock<Box<str>>,
     pub link: Weak<Link>,
 }
@@ -66,26 +66,28 @@ pub struct Call {
     pub uri: Uri,
     pub headers: HeaderMap,
     pub query: Query,
-    /// Once it is read: see [`Call::claim`].
+    /// Unnamed until [`HttpCall::claim_name`] has parsed the parameter.
     claim: ClaimId,
-    /// Guards that the caller has not asked for: see [`Call::claims`].
+    /// Guards that the server adds to those of the client. See [`HttpCall::guard_spelling`].
     pub implied: Vec<Condition>,
-    /// Until it is read.
+    /// The body, or `None` once it has been read.
     pub body: Option<Incoming>,
     pub peer: Arc<Peer>,
     pub pass: Pass,
     pub received: Instant,
-    /// Until when an answer is owed.
+    /// The time by which the request must get a response.
     pub deadline: Instant,
-    /// A large body, for as long as the call is worked on.
+    /// Charges a large body to the node's memory limit while the request is processed.
     pub taken_in: Option<TakenIn>,
-    /// The place among the requests worked on; given up while it waits.
+    /// The request's admission slot. It is released when the request starts to wait.
     pub admitted: Option<Admitted>,
 }
 
 impl Call {
+    /// Parses the query and starts the request's timeout.
+    ///
     /// # Errors
-    /// A path or query that cannot be read.
+    /// Fails if the path or the query is malformed.
     pub fn new(edge: Edge, request: Request, peer: Arc<Peer>, admitted: Option<Admitted>) -> Answer<Self> {
         let (parts, body) = request.into_parts();
         query::check_escapes(parts.uri.path()).map_err(|detail| Problem::invalid("path", "path", detail))?;
@@ -113,35 +115,36 @@ impl Call {
     /// The header's value as text, if it was sent.
     pub fn header(&self, name: &HeaderName) -> Answer<Option<&str>> {
         let Some(value) = self.headers.get(name) else { return Ok(None) };
-        let invalid = |_| Problem::invalid("header", name.as_str(), "not visible ASCII").into();
+        let invalid = |_| {
+            Problem::invalid("header", name.as_str(), "must contain only visible ASCII characters").into()
+        };
         value.to_str().map(Some).map_err(invalid)
     }
 
-    /// A header and its twin in the query: either, or both saying the same.
+    /// Returns a value that can be sent as a query parameter or as a header. If both are present, they must be equal.
     pub fn twin(&mut self, name: &'static str, header: &HeaderName) -> Answer<Option<String>> {
         let query = self.query.text(name)?;
         let header = self.header(header)?;
         match (query, header) {
             (Some(query), Some(header)) if query != header => {
-                Err(bad_query(name, "the header says something else"))
+                Err(bad_query(name, "conflicts with the equivalent header; send only one of them"))
             }
             (Some(query), _) => Ok(Some(query)),
             (None, header) => Ok(header.map(str::to_owned)),
         }
     }
 
-    /// How long the caller is ready to wait: `wait=30s` or `Prefer: wait=30`. A preference that cannot be met is
-    /// no error (RFC 7240).
+    /// Parses `wait=30s` or `Prefer: wait=30`. A preference that cannot be honored is ignored (RFC 7240).
     pub fn wait(&mut self) -> Answer<Option<Span>> {
         if let Some(wait) = self.query.span("wait", Span::ZERO..=WAIT_MAX)? {
             return Ok(Some(wait));
         }
         let wait = self.preferred_wait().and_then(|text| text.parse().ok());
-        // The past does not change.
+        // A read at a past revision has nothing to wait for.
         Ok(wait.filter(|wait| *wait <= WAIT_MAX && !self.query.has(&["revision", "cursor"])))
     }
 
-    /// The first `wait` of all `Prefer` headers, as it is written.
+    /// Returns the unparsed value of the first `wait` in the `Prefer` headers.
     pub fn preferred_wait(&self) -> Option<&str> {
         let lines = self.headers.get_all(&PREFER).into_iter().filter_map(|line| line.to_str().ok());
         let mut all = lines.flat_map(|line| line.split([',', ';'])).filter_map(|one| one.split_once('='));
@@ -149,44 +152,46 @@ impl Call {
         Some(wait.trim().trim_matches('"'))
     }
 
-    /// `session=ID` where it is required.
+    /// Parses a required parameter whose value is a session ID.
     pub fn session(&mut self, name: &'static str) -> Answer<SessionId> {
         self.optional_session(name)?.ok_or_else(|| bad_query(name, "required"))
     }
 
     pub fn optional_session(&mut self, name: &'static str) -> Answer<Option<SessionId>> {
         let Some(text) = self.query.text(name)? else { return Ok(None) };
-        text.parse().map(Some).map_err(|()| bad_query(name, "not a session id of 16 hex digits"))
+        text.parse().map(Some).map_err(|()| bad_query(name, "must be a session ID of 16 hex digits"))
     }
 
-    /// `claim=NAME`: which of its session's claims the caller speaks of. `fits` is false where the other parameters leave no
-    /// room for that. Answers the name, if the log will know it.
+    /// Parses `claim=NAME`, which selects one of a session's claims. The parameter is rejected unless `is_allowed`.
+    ///
+    /// Returns the name for the `Coracle-Claim` response header, if the cluster's feature level records claim names.
     pub fn claim(&mut self, fits: bool) -> Answer<Option<HeaderValue>> {
         let Some(name) = self.twin("claim", &CLAIM)? else { return Ok(None) };
         if !(1..=255).contains(&name.len()) || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(bad_query("claim", "1 to 255 visible characters of ASCII, such as a UUID"));
+            return Err(bad_query("claim", "must be 1 to 255 visible ASCII characters, such as a UUID"));
         }
         if !fits {
             return Err(bad_query(
                 "claim",
-                "only with session; not with ttl, hold, reentrant, convert or rejoin",
+                "requires session, and cannot be combined with ttl, hold, reentrant, convert or rejoin",
             ));
         }
         self.claim = ClaimId::of(&name);
         Ok(HeaderValue::try_from(name).ok().filter(|_| self.edge.knows_claims()))
     }
 
-    /// The client's name for this call with a hash of what is asked.
+    /// Returns the client's idempotency key, if any, with the fingerprint of the request.
     pub fn idempotency(&mut self, body: &[u8]) -> Answer<Option<Idempotency>> {
         let Some(key) = self.twin("idempotency_key", &IDEMPOTENCY_KEY)? else { return Ok(None) };
         if key.is_empty() || key.len() > limits::IDEMPOTENCY_KEY_BYTES {
-            let detail = format!("1 to {} bytes", limits::IDEMPOTENCY_KEY_BYTES);
+            let detail = format!("must be 1 to {} bytes", limits::IDEMPOTENCY_KEY_BYTES);
             return Err(Problem::invalid("header", "idempotency-key", detail).into());
         }
         Ok(Some(Idempotency { key: key.into(), fingerprint: self.fingerprint(body, false) }))
     }
 
-    /// A hash of what is asked. How long it waits is no part of that: a retry asks for the rest of its time.
+    /// Hashes the request. `wait` is left out unless `with_wait` is set, because a retry waits only for its remaining
+    /// time.
     fn fingerprint(&self, body: &[u8], with_wait: bool) -> u64 {
         let mut hasher = xxhash_rust::xxh3::Xxh3::new();
         let mut part = |bytes: &[u8]| {
@@ -208,7 +213,8 @@ impl Call {
         hasher.digest()
     }
 
-    /// The guards and idempotency key of a change, and the end of the parameters: nothing is known beyond them.
+    /// Builds the [`Caller`] of a write, with its guards and idempotency key. Call it after all other parameters are
+    /// parsed: it rejects those that are left.
     pub fn caller(&mut self, body: &[u8]) -> Answer<Caller> {
         let guards = self.guards()?;
         let idempotency = self.idempotency(body)?;
@@ -218,26 +224,26 @@ impl Call {
         Ok(Caller { guards, idempotency, former_fingerprint, ..self.plain() })
     }
 
-    /// The caller of a change whose request has no body.
+    /// Like [`Self::write_caller`], for a write that has no body.
     pub async fn changes(&mut self) -> Answer<Caller> {
         let bytes = self.no_body().await?;
         self.caller(&bytes)
     }
 
-    /// The caller of what changes nothing in the log, and the end of the parameters.
+    /// Builds the [`Caller`] of a request that has no body and appends nothing to the log. Rejects unparsed parameters.
     pub async fn asks(&mut self) -> Answer<Caller> {
         self.no_body().await?;
         self.query.done()?;
         Ok(self.plain())
     }
 
-    /// The caller without conditions.
+    /// Builds a [`Caller`] without guards or an idempotency key.
     pub fn plain(&self) -> Caller {
         Caller { claim: self.claim, ..self.pass.caller(self.received, self.deadline) }
     }
 
-    /// Begin to wait: give up the place among the requests worked on, and all that is left of the request. Its text is
-    /// a part of the buffer it was read into.
+    /// Prepares for a long wait by releasing the admission slot and the request's URI, headers and body. These are
+    /// slices of the connection's read buffer and would keep it allocated.
     pub fn park(&mut self) {
         self.admitted = None;
         self.taken_in = None;
@@ -245,45 +251,46 @@ impl Call {
         self.body = None;
     }
 
-    /// Time left until an answer is owed, for work that begins after a wait.
+    /// Returns a deadline one request timeout from now, for work that starts after a wait.
     pub fn fresh_deadline(&self) -> Instant {
         Instant::now() + self.edge.config.request_timeout.as_duration()
     }
 }
 
-/// UTF-8, 1 to 512 bytes, no control characters, and nothing that clients take out of a URL.
+/// Checks that a name is 1 to 512 bytes without control characters, and is not `.` or `..`, which URL libraries
+/// resolve.
 pub fn check_name(name: &str) -> Result<(), String> {
     if name.is_empty() || name.len() > limits::NAME_BYTES {
-        Err(format!("1 to {} bytes actual={}", limits::NAME_BYTES, name.len()))
+        Err(format!("must be 1 to {} bytes actual={}", limits::NAME_BYTES, name.len()))
     } else if name == "." || name == ".." {
-        Err("no name is . or ..: in a URL they are steps within the path".to_owned())
+        Err("must not be . or .., because URLs treat them as relative path segments".to_owned())
     } else if !name.bytes().all(|byte| matches!(byte, 0x20..0x7f)) && name.chars().any(char::is_control) {
-        Err("control characters are not taken in names".to_owned())
+        Err("must not contain control characters".to_owned())
     } else {
         Ok(())
     }
 }
 
-/// Names in a body, in their order: `most` of them, each once.
+/// Checks that the body field `what` lists at most `most` valid and distinct names. Keeps their order.
 pub fn check_names(what: &str, names: Vec<String>, most: usize) -> Answer<Vec<Box<str>>> {
     let refused = |detail: String| bad_body(format!("{what}: {detail}"));
     if names.len() > most {
-        return Err(refused(format!("at most {most} actual={}", names.len())));
+        return Err(refused(format!("must have at most {most} names actual={}", names.len())));
     }
     let mut seen = HashSet::with_capacity(names.len());
     for name in &names {
         check_name(name).map_err(refused)?;
         if !seen.insert(name.as_str()) {
-            return Err(refused(format!("one is named twice name={name:?}")));
+            return Err(refused(format!("a name is listed twice name={name:?}")));
         }
     }
     Ok(names.into_iter().map(Into::into).collect())
 }
 
-/// The value of a header that may have any text.
+/// Returns a header's value as UTF-8, for headers that are not limited to ASCII.
 pub fn utf8<'a>(name: &HeaderName, value: &'a HeaderValue) -> Answer<&'a str> {
     str::from_utf8(value.as_bytes())
-        .map_err(|_| Problem::invalid("header", name.as_str(), "not UTF-8").into())
+        .map_err(|_| Problem::invalid("header", name.as_str(), "must be valid UTF-8").into())
 }
 
 /// The media type without parameters, lower case.

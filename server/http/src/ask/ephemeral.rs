@@ -1,4 +1,4 @@
-//! ① `session=ID`, `ttl=30s` or `hold=true`: what a key or a claim lives with.
+//! Parses the parameters that set the lifetime of a key or claim: `session=ID`, `ttl=30s` or `hold=true`.
 
 use std::ops::RangeInclusive;
 
@@ -10,7 +10,7 @@ use coracle_store::{Attach, SessionId, limits};
 use crate::ask::call::Call;
 use crate::say::problem::{Answer, bad_query};
 
-/// See the module.
+/// The session that a key or claim is attached to, and whether the connection keeps that session alive.
 pub struct Ephemeral {
     pub attach: Attach,
     /// The private session and its ttl, if one is opened.
@@ -19,32 +19,32 @@ pub struct Ephemeral {
 }
 
 impl Ephemeral {
-    /// A private session, opened with what it is for.
+    /// Attaches to a new private session, which is opened together with the key or claim.
     pub fn private(call: &Call, ttl: Span, hold: Option<Hold>) -> Self {
         let (attach, private) = private(call.edge.epoch(), ttl);
         Self { attach, private: Some(private), hold }
     }
 
-    /// No session of its own.
+    /// Attaches as `attach` specifies, without opening a private session.
     pub fn none(attach: Attach) -> Self {
         Self { attach, private: None, hold: None }
     }
 }
 
-/// Session lifetimes, shortest and longest.
+/// The allowed range of session TTLs.
 pub fn ttl_range() -> RangeInclusive<Span> {
     Span::from_millis_saturating(*limits::TTL_MS.start())
         ..=Span::from_millis_saturating(*limits::TTL_MS.end())
 }
 
-/// The parameters `session`, `ttl`, `hold` and `on_disconnect`; `None` if the request has none of them.
+/// Parses `session`, `ttl`, `hold` and `on_disconnect`. Returns `None` if the request has none of them.
 pub fn ephemeral(call: &mut Call) -> Answer<Option<Ephemeral>> {
     let session = call.optional_session("session")?;
     let ttl = call.query.span("ttl", ttl_range())?;
     let hold = call.query.flag("hold")?.unwrap_or(false);
     let at_once = call.query.word("on_disconnect", &[("grace", false), ("expire", true)])?;
     if at_once.is_some() && !hold {
-        return Err(bad_query("on_disconnect", "only with hold=true"));
+        return Err(bad_query("on_disconnect", "requires hold=true"));
     }
     match (session, ttl, hold) {
         (None, None, false) => Ok(None),
@@ -54,6 +54,6 @@ pub fn ephemeral(call: &mut Call) -> Answer<Option<Ephemeral>> {
             let hold = hold.then_some(Hold { ttl, expire_at_once: at_once == Some(true) });
             Ok(Some(Ephemeral::private(call, ttl, hold)))
         }
-        (Some(_), ..) => Err(bad_query("session", "not together with ttl or hold")),
+        (Some(_), ..) => Err(bad_query("session", "cannot be combined with ttl or hold")),
     }
 }

@@ -1,4 +1,4 @@
-//! ① `If-Held`: the claims that a change depends on.
+//! Parses `If-Held` guards: the claims that must still be held for a write to be applied.
 
 use coracle_api::{Code, Problem};
 use coracle_app::App;
@@ -12,7 +12,7 @@ use crate::ask::{names, query};
 use crate::say::problem::{Answer, Refused};
 
 impl Call {
-    /// The guards of `If-Held` headers and `if_held` parameters.
+    /// Collects the guards of all `If-Held` headers and `if_held` parameters, after those that the server added.
     pub fn guards(&mut self) -> Answer<Vec<Condition>> {
         let mut guards = std::mem::take(&mut self.implied);
         while let Some(text) = self.query.text("if_held")? {
@@ -29,18 +29,20 @@ impl Call {
     }
 }
 
-/// `locks/NAME; token=N`, the name percent-encoded where it has to be. A comma behind a token begins the next guard; any
-/// other is a part of a name.
+/// Parses a list of `locks/NAME; token=N` with percent-encoded names. A comma after a token starts the next guard. Any
+/// other comma is part of a name.
 fn read(app: &App, mut text: &str, guards: &mut Vec<Condition>) -> Answer<()> {
     let invalid = |detail: &str| Refused::from(Problem::invalid("header", "if-held", detail));
     loop {
         let behind = |(at, _)| Some((&text[..at], text[at + 1..].trim_start().strip_prefix("token=")?));
         let found = text.match_indices(';').find_map(behind);
-        let (claim, rest) = found.ok_or_else(|| invalid("such as locks/deploy; token=811"))?;
+        let (claim, rest) = found
+            .ok_or_else(|| invalid("must name a claim and its token, such as locks/deploy; token=811"))?;
         let (token, rest) = rest.split_once(',').unwrap_or((rest, ""));
         let token = query::number(token.trim().trim_matches('"').as_bytes(), &(1..=u64::MAX))
-            .ok_or_else(|| invalid("token must be a whole number"))?;
-        let claim = percent_decode_str(claim.trim()).decode_utf8().map_err(|_| invalid("not UTF-8"))?;
+            .ok_or_else(|| invalid("token must be a positive integer"))?;
+        let claim =
+            percent_decode_str(claim.trim()).decode_utf8().map_err(|_| invalid("must be valid UTF-8"))?;
         guards.push(held(app, &claim, token).map_err(|detail| invalid(&detail))?);
         text = rest.trim_start_matches([',', ' ', '\t']);
         if text.is_empty() {
@@ -56,7 +58,7 @@ pub fn held(app: &App, claim: &str, token: u64) -> Result<Condition, String> {
         "locks" => LockHeld,
         "semaphores" => PermitsHeld,
         "elections" => Leads,
-        _ => return Err("a claim is named locks/NAME, semaphores/NAME or elections/NAME".to_owned()),
+        _ => return Err("the claim must be locks/NAME, semaphores/NAME or elections/NAME".to_owned()),
     };
     Ok(condition(names::object(app, family, name)?.into(), Revision(token)).encode())
 }

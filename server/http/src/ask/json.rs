@@ -1,4 +1,4 @@
-//! ① JSON bodies, whatever program saved them, and what an empty one means.
+//! Parses JSON request bodies in any supported text encoding, and defines what an empty body means.
 
 mod mistake;
 pub mod shape;
@@ -14,17 +14,18 @@ use crate::ask::body::{JSON_BYTES, check_bare};
 use crate::ask::call::{Call, essence};
 use crate::say::problem::{Answer, bad_body};
 
-/// What `curl -d` says of any body.
+/// The content type that `curl -d` sends with every body.
 const FORM: &str = "application/x-www-form-urlencoded";
 
 impl Call {
-    /// A JSON body; an empty one is the default. Answers the bytes too, for the idempotency key.
+    /// Parses a JSON body, or returns the default if it is empty. Also returns the bytes, for the idempotency
+    /// fingerprint.
     pub async fn json<T: DeserializeOwned + JsonSchema + Default>(&mut self) -> Answer<(T, Bytes)> {
         let bytes = self.json_bytes().await?;
         Ok((parse(&bytes)?.unwrap_or_default(), bytes))
     }
 
-    /// A JSON body that has to be there, such as the `example`.
+    /// Parses a JSON body that must not be empty. The error message shows `example`.
     pub async fn required_json<T: DeserializeOwned + JsonSchema>(
         &mut self,
         example: &str,
@@ -33,7 +34,7 @@ impl Call {
         Ok((required(&bytes, example)?, bytes))
     }
 
-    /// A JSON body that may have a secret, such as the `example`. What is wrong with it is told without any of it.
+    /// Parses a JSON body that may contain a secret. The error message shows `example` and never quotes the body.
     pub async fn secret_json<T: DeserializeOwned + JsonSchema>(&mut self, example: &str) -> Answer<T> {
         let bytes = self.json_bytes().await?;
         let bytes = if bytes.is_empty() { &b"{}"[..] } else { &bytes };
@@ -42,12 +43,16 @@ impl Call {
             let members =
                 schema.get("properties").and_then(|it| it.as_object()).into_iter().flat_map(|it| it.keys());
             let members = members.map(String::as_str).collect::<Vec<_>>().join(", ");
-            bad_body(format!("not the JSON expected here, such as {example}; its members are {members}"))
+            bad_body(format!(
+                "invalid JSON body; expected an object such as {example}, with fields from: {members}"
+            ))
         })
     }
 
-    /// Settings that replace those of an object. A request without a body makes one with the defaults, but takes nothing
-    /// from one that `has_settings` other than these.
+    /// Parses settings that replace those of an object.
+    ///
+    /// A request without a body gets the defaults. It is rejected if `has_settings` reports that the object has other
+    /// settings, so that they are not reset by accident.
     pub async fn settings<T: DeserializeOwned + JsonSchema + Default>(
         &mut self,
         has_settings: impl Fn(View<'_>) -> bool,
@@ -56,15 +61,17 @@ impl Call {
         if let Some(settings) = parse(&bytes)? {
             return Ok((settings, bytes));
         }
-        // A blank file, or one that curl could not find. Libraries name this type also when they have no body.
+        // Detect a blank file, or one that curl could not find. Other clients send the form type even without a body.
         let is_curl =
             self.headers.get(http::header::USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"curl/"));
         if !bytes.is_empty() || (is_curl && essence(&self.headers).as_deref() == Some(FORM)) {
-            return Err(bad_body("the body is empty: a body is required; {} asks for the defaults"));
+            return Err(bad_body("the body is empty; send the settings as JSON, or {} for the defaults"));
         }
         self.settle(&Selection::All, Freshness::default()).await?;
         if self.edge.finds(has_settings) {
-            return Err(bad_body("a body is required to replace settings; {} asks for the defaults"));
+            return Err(bad_body(
+                "a body is required to replace existing settings; send {} to reset them to the defaults",
+            ));
         }
         Ok((T::default(), bytes))
     }
@@ -74,45 +81,45 @@ impl Call {
         let bytes = self.read_body("body_bytes", JSON_BYTES).await?;
         check_bare(&self.headers)?;
         match essence(&self.headers).as_deref() {
-            // What curl -d sends, and no type at all: taken for JSON, never parsed as a form.
+            // A missing type and the type that `curl -d` sends are treated as JSON. The body is never parsed as a form.
             None | Some("" | "application/json" | FORM | "text/plain") => Ok(bytes),
             Some(other) if other.ends_with("+json") => Ok(bytes),
             Some(other) => {
-                let detail = format!("application/json is taken here actual={other}");
+                let detail = format!("the content type must be application/json actual={other}");
                 Err(Problem::new(Code::UnsupportedMediaType, detail).into())
             }
         }
     }
 }
 
-/// The JSON of a request, for a program that wants to tell mistakes before it sends them, and in the same words.
+/// Parses a request body as the server does, so that a client can report the same errors before it sends the request.
 pub trait JsonBody: Sized {
     /// # Errors
-    /// What is wrong, for people.
+    /// Returns a human-readable description of what is wrong with the body.
     fn read(bytes: &[u8]) -> Result<Self, String>;
 }
 
 impl<T: DeserializeOwned + JsonSchema> JsonBody for T {
     fn read(bytes: &[u8]) -> Result<Self, String> {
-        parse(bytes).map_err(|refused| refused.0.detail)?.ok_or_else(|| "it is empty".to_owned())
+        parse(bytes).map_err(|refused| refused.0.detail)?.ok_or_else(|| "the body is empty".to_owned())
     }
 }
 
-/// Parses a body that must not be empty, such as the `example`.
+/// Parses a body that must not be empty. The error message shows `example`.
 pub fn required<T: DeserializeOwned + JsonSchema>(bytes: &[u8], example: &str) -> Answer<T> {
-    parse(bytes)?.ok_or_else(|| bad_body(format!("the body is empty: a body is required, such as {example}")))
+    parse(bytes)?.ok_or_else(|| bad_body(format!("the body is empty; send a JSON object such as {example}")))
 }
 
-/// `None` if there is nothing but space.
+/// Returns `None` if the body contains only whitespace.
 fn parse<T: DeserializeOwned + JsonSchema>(bytes: &[u8]) -> Answer<Option<T>> {
     let text = text::decode(bytes).map_err(|why| bad_body(why.to_string()))?;
     match text.trim_ascii_start().as_bytes() {
         [] => return Ok(None),
         json @ [b'{', ..] => shape::check(json)?,
-        // A struct can also be read from a list, which is nobody's intention.
+        // serde would also deserialize a struct from a list, which no client intends.
         _ => {
             return Err(bad_body(format!(
-                "not the JSON expected here: an object is expected actual={:.40}",
+                "invalid JSON body: expected an object actual={:.40}",
                 text.trim()
             )));
         }

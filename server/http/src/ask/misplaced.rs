@@ -1,10 +1,10 @@
-//! ① Parameters in the body of a call that takes none. Ignored, they would leave the call to its defaults.
+//! Detects query parameters that a client put in the body by mistake. Ignoring them would silently apply the defaults.
 
 use serde_json::Value;
 
 use crate::say::problem::{Answer, bad_body};
 
-/// Refuse a body that gives one of these parameters: as JSON, as a form, or as the bare number to add.
+/// Rejects a body that sets one of `parameters` as a JSON field, as a form field, or as a bare number for `delta`.
 pub fn refuse(body: &[u8], parameters: &[&str]) -> Answer<()> {
     let text = String::from_utf8_lossy(body);
     let text = text.trim_start_matches('\u{feff}').trim();
@@ -20,7 +20,7 @@ pub fn refuse(body: &[u8], parameters: &[&str]) -> Answer<()> {
     };
     match parameters.iter().find(|name| is_given(name)) {
         Some(name) => {
-            Err(bad_body(format!("this call takes no body: {name} goes into the query, as ?{name}=…")))
+            Err(bad_body(format!("this endpoint has no body; pass {name} in the query string, as ?{name}=…")))
         }
         None => Ok(()),
     }

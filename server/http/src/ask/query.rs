@@ -1,4 +1,5 @@
-//! ① The parameters of a request: each known, each given once, all bytes until asked for as something.
+//! Parses query strings. Unknown and repeated parameters are errors, and values stay bytes until a handler asks for a
+//! type.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -11,21 +12,22 @@ use percent_encoding::percent_decode;
 
 use crate::say::problem::{Answer, Refused, bad_query};
 
-/// More parameters than this are refused unread.
+/// A query with more parameters than this is rejected.
 const PARAMETERS: usize = 64;
-/// Room for the names that most calls ask for.
+/// Initial capacity of [`Query::known`], enough for most handlers.
 const ASKED: usize = 16;
 
 /// Parameters that may be given more than once.
 const REPEATED: &[&str] = &["if_held", "tag", "exclude", "receipt", "acks"];
 
-/// The query of a URI. Parameters are taken by name; what is left at the end is unknown and refused, so that a
-/// typo is never silent.
+/// The query string of a request. Handlers consume parameters by name, and [`Query::finish`] rejects any that are left,
+/// so that a typo is never silently ignored.
 #[derive(Debug, Default)]
 pub struct Query {
     target: Option<PathAndQuery>,
     params: Vec<Param>,
-    /// The names asked for so far: what an unknown one could have been. Empty if no parameter was given.
+    /// The names that the handler has looked up, listed in the error for an unknown parameter. Empty if the request has
+    /// no parameters.
     asked: Vec<Cow<'static, str>>,
 }
 
@@ -41,7 +43,7 @@ struct Param {
 
 impl Query {
     /// # Errors
-    /// Too many parameters, a broken escape, or one given twice that is not [`REPEATED`].
+    /// Fails on too many parameters, on an invalid percent-escape, or on a duplicate that is not in [`REPEATED`].
     pub fn parse(uri: &Uri) -> Answer<Self> {
         let Some(text) = uri.query() else { return Ok(Self::default()) };
         let mut params: Vec<Param> = Vec::new();
@@ -57,7 +59,7 @@ impl Query {
                 let name = decode_name(&part[..split])?;
                 check_escapes(part).map_err(|detail| bad_query(&name, detail))?;
                 if !REPEATED.contains(&&*name) && params.iter().any(|p| p.name == name) {
-                    return Err(bad_query(&name, "given twice"));
+                    return Err(bad_query(&name, "must not be repeated"));
                 }
                 params.push(Param {
                     name,
@@ -81,7 +83,7 @@ impl Query {
         self.take(name).map(Cow::into_owned)
     }
 
-    /// The same as text, and left for whoever takes it.
+    /// Returns a parameter's value as text without consuming it.
     pub fn peek(&self, name: &str) -> Option<String> {
         let param = self.params.iter().find(|param| param.name == name)?;
         Some(
@@ -90,7 +92,7 @@ impl Query {
         )
     }
 
-    /// Remember what is asked for, for the one who gave something else.
+    /// Records a name that the handler accepts, for the error about an unknown parameter.
     fn ask(&mut self, name: impl Into<Cow<'static, str>>) {
         if !self.params.is_empty() {
             self.asked.push(name.into());
@@ -105,20 +107,22 @@ impl Query {
         Some(decode(&query[param.value.clone()]))
     }
 
+    /// Consumes a parameter as text.
+    ///
     /// # Errors
-    /// Not UTF-8.
+    /// Fails if the value is not UTF-8.
     pub fn text(&mut self, name: &'static str) -> Answer<Option<String>> {
         let Some(bytes) = self.take(name) else { return Ok(None) };
         match String::from_utf8(bytes.into_owned()) {
             Ok(text) => Ok(Some(text)),
-            Err(_) => Err(bad_query(name, "not UTF-8")),
+            Err(_) => Err(bad_query(name, "must be valid UTF-8")),
         }
     }
 
-    /// All values of a parameter that may be repeated, in their order.
+    /// Consumes all values of a repeatable parameter, in order.
     ///
     /// # Errors
-    /// One that is not UTF-8.
+    /// Fails if a value is not UTF-8.
     pub fn texts(&mut self, name: &'static str) -> Answer<Vec<String>> {
         let mut texts = Vec::new();
         while let Some(text) = self.text(name)? {
@@ -127,10 +131,11 @@ impl Query {
         Ok(texts)
     }
 
-    /// The parameters whose names start with `prefix`, by the rest of their names: `meta.zone=east`.
+    /// Consumes the parameters whose names start with `prefix`, and strips it: `meta.zone=east` gives
+    /// `("zone", "east")`.
     ///
     /// # Errors
-    /// A value that is not UTF-8.
+    /// Fails if a value is not UTF-8.
     pub fn under(&mut self, prefix: &str) -> Answer<Vec<(String, String)>> {
         self.ask(format!("{prefix}*"));
         let query = text_of(self.target.as_ref());
@@ -138,13 +143,13 @@ impl Query {
         for param in self.params.iter_mut().filter(|p| !p.taken && p.name.starts_with(prefix)) {
             param.taken = true;
             let value = String::from_utf8(decode(&query[param.value.clone()]).into_owned());
-            let value = value.map_err(|_| bad_query(&param.name, "not UTF-8"))?;
+            let value = value.map_err(|_| bad_query(&param.name, "must be valid UTF-8"))?;
             found.push((param.name[prefix.len()..].to_owned(), value));
         }
         Ok(found)
     }
 
-    /// Whether a parameter is given with just this value; any other is left for somebody else to take.
+    /// Consumes a parameter and returns true if it has exactly this value. Any other value is left for a later lookup.
     pub fn takes(&mut self, name: &'static str, value: &[u8]) -> bool {
         self.ask(name);
         let query = text_of(self.target.as_ref());
@@ -154,65 +159,73 @@ impl Query {
         true
     }
 
-    /// `?name`, `?name=true`, `?name=1`; `false` and `0` say no.
+    /// Consumes a boolean. `?name`, `?name=true` and `?name=1` are true; `false` and `0` are false.
     ///
     /// # Errors
-    /// Anything else, also `?name=`: that is a variable that was not set.
+    /// Fails on any other value. That includes `?name=`, which usually comes from an unset shell variable.
     pub fn flag(&mut self, name: &'static str) -> Answer<Option<bool>> {
         let is_bare = self.params.iter().any(|param| param.bare && param.name == name);
         match self.take(name).as_deref() {
             None => Ok(None),
-            Some(b"") if !is_bare => Err(bad_query(name, "empty: say true or false")),
+            Some(b"") if !is_bare => Err(bad_query(name, "must be true or false, not empty")),
             Some(b"" | b"true" | b"1") => Ok(Some(true)),
             Some(b"false" | b"0") => Ok(Some(false)),
-            Some(_) => Err(bad_query(name, "true or false")),
+            Some(_) => Err(bad_query(name, "must be true or false")),
         }
     }
 
+    /// Consumes an unsigned integer.
+    ///
     /// # Errors
-    /// Not a decimal number in the range.
+    /// Fails unless the value is a decimal number in `range`.
     pub fn number(&mut self, name: &'static str, range: RangeInclusive<u64>) -> Answer<Option<u64>> {
         let Some(bytes) = self.take(name) else { return Ok(None) };
         number(&bytes, &range).map(Some).ok_or_else(|| out_of_range(name, &range))
     }
 
+    /// Consumes a signed integer.
+    ///
     /// # Errors
-    /// Not a decimal number, perhaps with a minus, in the range.
+    /// Fails unless the value is a decimal number in `range`.
     pub fn integer(&mut self, name: &'static str, range: RangeInclusive<i64>) -> Answer<Option<i64>> {
         let Some(bytes) = self.take(name) else { return Ok(None) };
         integer(&bytes).filter(|number| range.contains(number)).map(Some).ok_or_else(|| {
-            bad_query(name, format!("a whole number min={} max={}", range.start(), range.end()))
+            bad_query(name, format!("must be an integer min={} max={}", range.start(), range.end()))
         })
     }
 
+    /// Consumes a duration.
+    ///
     /// # Errors
-    /// Not a duration in the range.
+    /// Fails unless the value is a duration in `range`.
     pub fn span(&mut self, name: &'static str, range: RangeInclusive<Span>) -> Answer<Option<Span>> {
         let Some(text) = self.text(name)? else { return Ok(None) };
         span(name, &text, &range).map(Some)
     }
 
-    /// One of a few words.
+    /// Consumes a parameter whose value is one of `words`, and returns the matching value.
     ///
     /// # Errors
-    /// Another word.
+    /// Fails on any other value.
     pub fn word<T: Copy>(&mut self, name: &'static str, words: &[(&str, T)]) -> Answer<Option<T>> {
         let Some(bytes) = self.take(name) else { return Ok(None) };
         let found = words.iter().find(|(word, _)| word.as_bytes() == &*bytes).map(|(_, value)| *value);
         found.map(Some).ok_or_else(|| {
             let list: Vec<_> = words.iter().map(|(word, _)| *word).collect();
-            bad_query(name, format!("one of {}", list.join(", ")))
+            bad_query(name, format!("must be one of {}", list.join(", ")))
         })
     }
 
+    /// Ends parsing.
+    ///
     /// # Errors
-    /// A parameter that nobody has taken.
+    /// Fails with `unknown_parameter` if a parameter has not been consumed.
     pub fn done(&self) -> Answer<()> {
         match self.params.iter().find(|p| !p.taken) {
             None => Ok(()),
             Some(param) => Err(Problem::new(
                 Code::UnknownParameter,
-                format!("the parameter is not known here name={}", param.name),
+                format!("unknown query parameter for this request name={}", param.name),
             )
             .with("name", &param.name)
             .with("known", self.asked.iter().collect::<BTreeSet<_>>())
@@ -220,7 +233,7 @@ impl Query {
         }
     }
 
-    /// The parameters in the order of their names without `idempotency_key`: what an idempotent retry must repeat.
+    /// Returns all parameters except `idempotency_key`, sorted by name. An idempotent retry must repeat these.
     pub fn canonical(&self) -> Vec<(&str, &str)> {
         let query = text_of(self.target.as_ref());
         let mut all: Vec<_> = self
@@ -234,10 +247,10 @@ impl Query {
     }
 }
 
-/// A duration with its bounds.
+/// Parses `text` as the duration of the parameter `name`.
 ///
 /// # Errors
-/// Not a duration, or out of the range.
+/// Fails unless it is a duration in `range`.
 pub fn span(name: &str, text: &str, range: &RangeInclusive<Span>) -> Answer<Span> {
     let span: Span = text.parse().map_err(|e: coracle_api::InvalidSpan| bad_query(name, e.to_string()))?;
     if range.contains(&span) {
@@ -247,7 +260,7 @@ pub fn span(name: &str, text: &str, range: &RangeInclusive<Span>) -> Answer<Span
     }
 }
 
-/// Decimal digits only: no sign, no space.
+/// Parses decimal digits without a sign or whitespace. Returns `None` if the number is outside `range`.
 pub fn number(text: &[u8], range: &RangeInclusive<u64>) -> Option<u64> {
     if text.is_empty() || text.len() > 20 || !text.iter().all(u8::is_ascii_digit) {
         return None;
@@ -256,7 +269,7 @@ pub fn number(text: &[u8], range: &RangeInclusive<u64>) -> Option<u64> {
     range.contains(&number).then_some(number)
 }
 
-/// Decimal digits, perhaps behind a minus: no plus, no space.
+/// Parses decimal digits with an optional minus sign. A plus sign and whitespace are invalid.
 pub fn integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     if digits.is_empty() || digits.len() > 19 || !digits.iter().all(u8::is_ascii_digit) {
@@ -266,7 +279,7 @@ pub fn integer(text: &[u8]) -> Option<i64> {
 }
 
 fn out_of_range(name: &str, range: &RangeInclusive<u64>) -> Refused {
-    bad_query(name, format!("a whole number min={} max={}", range.start(), range.end()))
+    bad_query(name, format!("must be an integer min={} max={}", range.start(), range.end()))
 }
 
 fn text_of(target: Option<&PathAndQuery>) -> &str {
@@ -274,7 +287,7 @@ fn text_of(target: Option<&PathAndQuery>) -> &str {
 }
 
 fn decode_name(raw: &str) -> Answer<Cow<'static, str>> {
-    // The names in use never need decoding; knowing them saves an allocation each.
+    // Common names need no decoding, and recognizing them saves an allocation each.
     const KNOWN: &[&str] =
         &["session", "consistency", "wait", "after", "ttl", "watch", "prefix", "limit", "cursor", "key"];
     if let Some(known) = KNOWN.iter().find(|k| **k == raw) {
@@ -282,18 +295,16 @@ fn decode_name(raw: &str) -> Answer<Cow<'static, str>> {
     }
     match String::from_utf8(decode(raw).into_owned()) {
         Ok(name) if name.len() <= 256 => Ok(Cow::Owned(name)),
-        _ => {
-            Err(Problem::new(Code::InvalidArgument, "a parameter's name is not UTF-8 or over 256 bytes")
-                .into())
-        }
+        _ => Err(Problem::new(Code::InvalidArgument, "a parameter name must be UTF-8 and at most 256 bytes")
+            .into()),
     }
 }
 
-/// Each `%` has two hex digits behind it.
+/// Checks that each `%` is followed by two hex digits.
 pub fn check_escapes(raw: &str) -> Result<(), String> {
     let is_whole = |rest: &&str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     match raw.split('%').skip(1).find(|rest| !is_whole(rest)) {
-        Some(rest) => Err(format!("%{rest:.2} is no escape: a percent sign is written %25")),
+        Some(rest) => Err(format!("%{rest:.2} is not a valid percent-escape; write a percent sign as %25")),
         None => Ok(()),
     }
 }
@@ -338,7 +349,7 @@ mod tests {
 
     #[test]
     fn bad_parameters_are_named() {
-        assert!(detail(parse("a=1&a=2")).contains("given twice in=query name=a"));
+        assert!(detail(parse("a=1&a=2")).contains("must not be repeated in=query name=a"));
         assert!(parse("if_held=locks/a;token=1&if_held=locks/b;token=2").is_ok());
         let mut query = parse("whatch=1&n=8&m=-1&big=18446744073709551616&t=1x&f=maybe&u=%ff&w=x").unwrap();
         assert!(detail(query.number("n", 1..=7)).contains("min=1 max=7 in=query name=n"));
@@ -351,7 +362,7 @@ mod tests {
         }
         assert!(detail(query.span("t", Span::ZERO..=Span::MAX)).contains("name=t"));
         assert!(detail(query.flag("f")).contains("true or false"));
-        assert!(detail(query.text("u")).contains("not UTF-8"));
+        assert!(detail(query.text("u")).contains("must be valid UTF-8"));
         assert!(detail(query.word("w", &[("a", ()), ("b", ())])).contains("one of a, b"));
         let problem = query.done().unwrap_err().0;
         assert_eq!((problem.code, &problem.extra["name"]), (Code::UnknownParameter, &"whatch".into()));

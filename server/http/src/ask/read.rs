@@ -1,4 +1,5 @@
-//! ① How a read is meant: how fresh, as of when, and whether to wait for something newer.
+//! Parses the parameters that all reads share (consistency, long polling and response format), and waits as they
+//! specify.
 
 use coracle_api::Span;
 use coracle_app::access::{Counted, Vigil};
@@ -11,7 +12,7 @@ use crate::door::edge::Edge;
 use crate::say::problem::{Answer, bad_query};
 use crate::say::respond;
 
-/// Form of an answer or stream.
+/// The format of a response or stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     Raw,
@@ -21,32 +22,32 @@ pub enum Format {
 }
 
 impl Call {
-    /// `consistency`, `max_stale`, `min_revision`.
+    /// Parses `consistency`, `max_stale` and `min_revision`.
     pub fn reading(&mut self) -> Answer<Freshness> {
         let stale =
             self.query.word("consistency", &[("linearizable", false), ("stale", true)])?.unwrap_or(false);
         let max_stale = self.query.span("max_stale", Span::ZERO..=Span::MAX)?;
         let min_revision = self.query.number("min_revision", 0..=u64::MAX)?.map(Revision);
         if max_stale.is_some() && !stale {
-            return Err(bad_query("max_stale", "only with consistency=stale"));
+            return Err(bad_query("max_stale", "requires consistency=stale"));
         }
         Ok(Freshness { stale, max_stale, min_revision })
     }
 
-    /// `wait` with `after`.
+    /// Parses `wait` and `after`. Returns `None` if the request is not a long poll.
     pub fn long_poll(&mut self) -> Answer<Option<LongPoll>> {
         let wait = self.wait()?;
         let after = self.query.number("after", 0..=u64::MAX)?.map(Revision);
         match (wait, after) {
             (Some(wait), after) => Ok(Some(LongPoll { wait, after })),
             (None, Some(_)) if self.preferred_wait().is_none() => {
-                Err(bad_query("after", "only with wait or watch=true"))
+                Err(bad_query("after", "requires wait or watch=true"))
             }
             (None, _) => Ok(None),
         }
     }
 
-    /// `format=`, or what the `Accept` header asks for; `None` if neither says anything.
+    /// Parses `format=`, or else the `Accept` header. Returns `None` if neither selects one of `words`.
     pub fn format(&mut self, words: &[(&str, Format)]) -> Answer<Option<Format>> {
         if let Some(format) = self.query.word("format", words)? {
             return Ok(Some(format));
@@ -57,19 +58,20 @@ impl Call {
         let asked = match accept.split([',', ';']).next().unwrap_or_default().trim() {
             "text/event-stream" => Format::Sse,
             "application/x-ndjson" => Format::Ndjson,
-            // Libraries that name JSON first but take anything are not asking for an envelope.
+            // Many libraries list JSON first but accept anything. They do not mean to request the JSON envelope.
             "application/json" if !accept.contains("*/*") => Format::Json,
             _ => return Ok(None),
         };
         Ok(words.iter().any(|(_, format)| *format == asked).then_some(asked))
     }
 
-    /// Bring this node to where it may look at what is to be read.
+    /// Waits until this node's state is fresh enough to read `what`.
     pub async fn settle(&self, what: &Selection, freshness: Freshness) -> Answer<()> {
         Ok(self.edge.settle(&self.plain(), what, freshness).await?)
     }
 
-    /// Whether settings that the body leaves out shall stay: `merge=true`. Then this node is made ready to read them.
+    /// Parses `merge=true`, which keeps the settings that the body omits. If it is set, also waits until this node can
+    /// read the current settings.
     pub async fn merges(&mut self, what: &Selection) -> Answer<bool> {
         let merges = self.query.flag("merge")?.unwrap_or(false);
         if merges {
@@ -78,8 +80,9 @@ impl Call {
         Ok(merges)
     }
 
-    /// The rest of a JSON read's parameters, and the wait they ask for. `Some`: nothing in the selection has changed up
-    /// to that revision, answer 304.
+    /// Parses the remaining parameters of a JSON read, and waits for freshness or for a long poll.
+    ///
+    /// Returns `Some(revision)` if a long poll saw no change up to that revision. The handler then responds with 304.
     pub async fn ready(&mut self, selection: Selection) -> Answer<Option<Revision>> {
         let reading = self.reading()?;
         let poll = self.long_poll()?;
@@ -93,8 +96,8 @@ impl Call {
         Ok((!changed).then_some(revision))
     }
 
-    /// Wait until something in the selection has changed after the poll's revision. True: it has. False: nothing did
-    /// in time, up to and including the revision answered.
+    /// Waits until the selection changes after the poll's revision. Returns whether it changed in time, and a revision.
+    /// If it did not change, that holds up to and including the returned revision.
     pub async fn until_changed(
         &mut self,
         poll: LongPoll,
@@ -111,8 +114,8 @@ impl Call {
         Ok(found)
     }
 
-    /// The same for a read that needs nothing of the call any more: what waits is only the answer. It is given the
-    /// revision up to which nothing has changed, if nothing has.
+    /// Like [`Self::wait_for_change`], but drops the request before waiting, so that only the response closure stays in
+    /// memory. The closure gets `Some(revision)` if nothing changed up to that revision.
     pub async fn answer_when_changed(
         self,
         poll: LongPoll,

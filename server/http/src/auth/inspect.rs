@@ -1,4 +1,4 @@
-//! ① Questions about the access configuration over HTTP: permission checks, the dry run, and a user's logins.
+//! Handlers that query the access configuration: permission checks, the dry run, and a user's logins.
 
 use coracle_api::{Code, Page, Problem, auth as api};
 use coracle_app::access::{admin, rules};

@@ -1,4 +1,4 @@
-//! ① ⑦ What is the same for roles, users and tokens: list, show, remove; and how each is said.
+//! Handlers that roles, users and tokens share (list, show and remove), and their JSON representations.
 
 use coracle_api::auth as api;
 use coracle_api::{Deleted, Instant};
@@ -17,10 +17,10 @@ use crate::forms::list::Listing;
 use crate::say::problem::Answer;
 use crate::say::respond;
 
-/// Where the name is in `/v1/auth/roles/{name}`.
+/// Index of the name segment in `/v1/auth/roles/{name}`.
 const NAME: usize = 3;
 
-/// How one of them is said.
+/// Converts a stored role, user or token to its JSON representation.
 pub trait Said: Kept {
     type Body: Serialize + Send;
 
@@ -82,7 +82,7 @@ pub fn name(call: &Call) -> Answer<Box<str>> {
     Ok(admin::name(&call.name(NAME)?)?)
 }
 
-/// One of them as this node has it.
+/// Reads a role, user or token from this node's state and returns its JSON representation.
 pub fn said<T: Said>(call: &Call, name: &str) -> Result<T::Body, Fault> {
     admin::find::<T>(&call.edge, name).map(|(it, revision)| it.say(call, name, revision))
 }

@@ -1,4 +1,5 @@
-//! ① What everybody does for itself: ask who it is, log in and out, change its password, manage its tokens.
+//! Self-service handlers: a client looks up its identity, logs in and out, changes its password, and manages its own
+//! tokens.
 
 use coracle_api::auth as api;
 use coracle_api::{Deleted, Page};
@@ -60,10 +61,10 @@ pub async fn password(mut call: Call) -> Answer {
     Ok(of_user(&call, &user, answer.map_err(Refused::from)))
 }
 
-/// The audit log names the user, if there is one.
+/// Attributes the request to `user` in the audit log, if that user exists.
 fn of_user(call: &Call, user: &str, answer: Answer) -> Response {
     let mut response = answer.unwrap_or_else(Refused::into_response);
-    // Any other failure has proven no name, and is not held against one.
+    // An error that is not an auth failure says nothing about the user, so it is not attributed to one.
     let is_of_user = response.extensions().get().is_none_or(|Carried(it)| refusal_of(it.code).is_some());
     let who = is_of_user.then(|| call.edge.claimant(&call.peer.visitor, &Proof::password(user, "")));
     response.extensions_mut().insert(Noted(String::new(), who));

@@ -1,4 +1,4 @@
-//! ⑦ Barriers as JSON.
+//! Serializes barriers and the results of entering one.
 
 use coracle_api::{self as api, BarrierKind, HoldFrame, Span};
 use coracle_app::App;

@@ -1,4 +1,4 @@
-//! ⑦ Counters as JSON.
+//! Serializes counters and the results of changing one.
 
 use coracle_api as api;
 use coracle_app::Done;

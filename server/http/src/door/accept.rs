@@ -1,7 +1,8 @@
-//! ① Connections: accepted within bounds, watched for silence, drained at the end.
+//! Accepts client connections up to the connection limit, serves them, and drains them on shutdown.
 //!
-//! hyper's own header timer is not used: it would cost a timer a request and end idle connections after it. One look at
-//! all connections a moment does for slow heads, idle keep-alive and clients that stopped reading: [`Sweep`].
+//! hyper's header timeout is not used, because it costs a timer per request and also closes idle connections. Instead,
+//! [`ConnectionMonitor`] periodically checks all connections for slow request heads, idle keep-alive and clients that
+//! stopped reading.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -29,13 +30,14 @@ use crate::door::message::{Incoming, Request, Response};
 use crate::door::watched::Watched;
 use crate::door::{http2, parting};
 
-/// Head of a request, the request line included.
+/// Size limit for a request head, including the request line.
 pub(super) const HEAD_BYTES: usize = 64 * 1024;
-/// What the kernel takes of an answer before it can send it: else it takes 4 MiB for each client that does not read.
+/// Limit on unsent response bytes in the kernel. Without it, the kernel buffers 4 MiB for each client that does not
+/// read.
 #[cfg(target_os = "linux")]
 const KERNEL_BYTES: u32 = 128 * 1024;
 
-/// Accept until told to stop, then let connections finish.
+/// A handle to the tasks that serve the client ports. [`Self::close`] shuts them down gracefully.
 pub struct Listening {
     stop: CancellationToken,
     connections: TaskTracker,
@@ -44,7 +46,7 @@ pub struct Listening {
     sweeping: tokio::task::JoinHandle<()>,
 }
 
-/// Begin to accept, on all ports alike and within the same bounds.
+/// Starts accepting connections. All ports serve the same API and share one connection limit.
 #[must_use]
 pub fn listen(listeners: Vec<TcpListener>, acceptor: Acceptor, edge: Edge) -> Listening {
     let (stop, connections) = (CancellationToken::new(), TaskTracker::new());
@@ -56,10 +58,11 @@ pub fn listen(listeners: Vec<TcpListener>, acceptor: Acceptor, edge: Edge) -> Li
 }
 
 impl Listening {
-    /// Let the running requests finish, at most for `grace`. The port stays open meanwhile, so that `/readyz` can be asked.
+    /// Lets running requests finish for at most `grace`. The ports stay open meanwhile, so that `/readyz` still
+    /// responds.
     pub async fn close(self, grace: Duration) {
         let end = tokio::time::Instant::now() + grace;
-        // The last part is for those who came meanwhile.
+        // The last tenth of the grace period is for connections that arrived during the shutdown.
         let _ = tokio::time::timeout_at(end - grace / 10, self.sweep.finish()).await;
         self.stop.cancel();
         let _ = self.accepting.await;
@@ -68,7 +71,7 @@ impl Listening {
         if tokio::time::timeout_at(end, self.connections.wait()).await.is_err() {
             tracing::warn!(
                 connections = self.connections.len(),
-                "connections were cut at the end of the grace"
+                "closing connections that were still open at the end of the shutdown grace period"
             );
         }
         self.sweeping.abort();
@@ -85,7 +88,7 @@ async fn accept(
 ) {
     let service = Service::new(edge.clone());
     loop {
-        // A busy port does not keep the other waiting.
+        // Alternate the polling order, so that a busy port does not starve the other.
         listeners.reverse();
         let next = poll_fn(|context| {
             listeners
@@ -102,7 +105,7 @@ async fn accept(
         match accepted {
             Ok((tcp, _)) if connections.len() >= edge.config.max_connections => {
                 edge.metrics.connections_refused.inc();
-                // Words would cost a handshake.
+                // Over TLS, sending an error would cost a handshake.
                 if !acceptor.is_tls() {
                     parting::turn_away(tcp);
                 }
@@ -111,7 +114,7 @@ async fn accept(
                 edge.metrics.connections.inc();
                 #[cfg(target_os = "linux")]
                 if let Err(error) = socket2::SockRef::from(&tcp).set_tcp_notsent_lowat(KERNEL_BYTES) {
-                    tracing::debug!(%error, "the kernel keeps as much as it likes for a connection");
+                    tracing::debug!(%error, "failed to limit the unsent bytes of a connection (TCP_NOTSENT_LOWAT)");
                 }
                 let connection = Connection {
                     acceptor: acceptor.clone(),
@@ -123,8 +126,8 @@ async fn accept(
                 connections.spawn(connection.run(tcp));
             }
             Err(error) => {
-                // Out of file descriptors, or the client was gone already: neither ends the server.
-                tracing::warn!(%error, "a connection could not be accepted");
+                // The process is out of file descriptors, or the client has already gone. Neither stops the server.
+                tracing::warn!(%error, "failed to accept a client connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
@@ -150,7 +153,7 @@ impl Connection {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => {
                 self.edge.metrics.handshake_failures.inc();
-                tracing::debug!(%error, "a connection was refused");
+                tracing::debug!(%error, "TLS handshake with a client failed");
                 return;
             }
             Err(_) => return,
@@ -180,7 +183,7 @@ impl Connection {
             && let Some(link) = Arc::into_inner(link)
         {
             let within = self.edge.config.body_timeout.as_duration();
-            // In a box: what happens once shall not make every connection larger.
+            // Boxed, so that this one-time step does not enlarge the future of every connection.
             let silence = if multiplexed { within } else { parting::SILENCE };
             let linger =
                 Box::pin(async move { parting::linger(link.into_stream().tcp(), silence, within).await });
@@ -194,7 +197,7 @@ impl Connection {
         }
     }
 
-    /// Answer requests until the connection ends. Tells the last order that it had.
+    /// Serves requests until the connection ends, and returns the last command that it received.
     async fn serve(&self, link: &Arc<Link>, peer: Arc<Peer>, multiplexed: bool) -> Order {
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let activity = self.sweep.watch(waker);
@@ -213,7 +216,7 @@ impl Connection {
         let served = async {
             if multiplexed {
                 let body_timeout = self.edge.config.body_timeout.as_duration();
-                // In a box, so that HTTP/1 connections stay small.
+                // Boxed, so that the futures of HTTP/1 connections stay small.
                 Box::pin(http2::serve(link, &activity, body_timeout, handler)).await
             } else {
                 Ok(serve_http1(link, &activity, handler).await?)
@@ -225,7 +228,7 @@ impl Connection {
             Order::GoOn | Order::Finish => served.as_mut().poll(context),
         });
         if let Err(error) = until_closed.await {
-            tracing::debug!(error = %error, "a connection ended");
+            tracing::debug!(error = %error, "client connection ended with an error");
         }
         activity.ordered()
     }
@@ -259,8 +262,8 @@ async fn serve_http1<F: Future<Output = Result<Response, Gone>>>(
     .await
 }
 
-/// Which HTTP a client speaks: agreed by ALPN, or told by its first bytes, which are only looked at. (Read and put back,
-/// as hyper-util's detection does, they would double the buffer of each connection for good.)
+/// Detects HTTP/2 by ALPN, or without TLS by peeking at the first bytes. Reading and replaying them, as hyper-util's
+/// detection does, would permanently double each connection's buffer.
 async fn speaks_h2(stream: &Stream) -> std::io::Result<bool> {
     if let Stream::Tls(_) = stream {
         return Ok(stream.protocol() == Some(b"h2"));
@@ -271,7 +274,7 @@ async fn speaks_h2(stream: &Stream) -> std::io::Result<bool> {
         if count == 0 {
             return Err(std::io::ErrorKind::UnexpectedEof.into());
         }
-        // No method of HTTP/1 is called PRI.
+        // No HTTP/1 method is named PRI.
         if first[..count] != b"PRI "[..count] {
             return Ok(false);
         }

@@ -1,6 +1,7 @@
-//! ① ⑦ What is told of one request afterwards: its line in the log at `debug`, and its spans.
+//! Records what is reported about a finished request: its `debug` log line and its tracing spans.
 //!
-//! Only a request that is traced or logged has an account. It is given when it is dropped, so also for a caller that leaves.
+//! Only a request that is traced or logged has a record. The record is emitted on drop, so it also covers requests
+//! whose client disconnects.
 
 use std::sync::Arc;
 
@@ -20,21 +21,22 @@ use crate::routes::router::Handled;
 
 pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// See the module.
+/// The data collected about one request for the log and for tracing.
 pub struct Account {
     pub id: RequestId,
     pub method: Method,
     pub started: Instant,
     pub route: &'static str,
-    /// Once it is answered. For gRPC, the HTTP equivalent of its status.
+    /// Set once the response is ready. For gRPC, it is the HTTP equivalent of the gRPC status.
     pub status: Option<StatusCode>,
     pub is_grpc: bool,
-    /// Of a gRPC call that failed before its first message.
+    /// The status of a gRPC call that failed before its first message.
     pub grpc_status: Option<u64>,
     pub problem: Option<Code>,
-    /// If it is logged.
+    /// Set only if the request is logged.
     path: Option<Box<str>>,
-    /// What answer, log and events say: the caller's, or with the span of this node as the parent if there is one.
+    /// The trace context reported in the response, the log and events. It is the client's, with this node's span as the
+    /// parent if one is recorded.
     trace: Option<(TraceParent, Arc<Traced>)>,
     recording: Option<Recording>,
 }
@@ -67,12 +69,12 @@ pub fn trace(account: Option<&Account>) -> Option<TraceParent> {
     Some(account?.trace.as_ref()?.0)
 }
 
-/// The same as a field of a log line, which is left out if there is none.
+/// Returns the trace context as a log field, which is omitted if the request has none.
 pub fn logged(account: Option<&Account>) -> Option<DisplayValue<TraceParent>> {
     trace(account).map(display)
 }
 
-/// The same work, done in the trace of the request if it has one.
+/// Runs `work` in the request's trace context, if it has one.
 pub fn within(account: Option<&Account>, work: Handled) -> Handled {
     match account.and_then(|account| account.trace.as_ref()) {
         Some((_, call)) => Box::pin(traced::scope(Some(call.clone()), work)),
@@ -80,7 +82,7 @@ pub fn within(account: Option<&Account>, work: Handled) -> Handled {
     }
 }
 
-/// One that is not valid, or is there twice, is as good as none.
+/// Parses the client's `traceparent` header. An invalid or repeated header is ignored.
 fn callers(headers: &HeaderMap) -> Option<TraceParent> {
     let mut lines = headers.get_all(TRACEPARENT).into_iter();
     lines.next().filter(|_| lines.next().is_none())?.to_str().ok()?.parse().ok()
@@ -98,7 +100,7 @@ impl Drop for Account {
                 request = %self.id,
                 traceparent = logged(Some(self)),
                 "{}",
-                if self.status.is_some() { "answered" } else { "the caller left" }
+                if self.status.is_some() { "request completed" } else { "client disconnected before the response" }
             );
         }
         if let (Some(recording), Some((_, call))) = (&self.recording, &self.trace) {

@@ -1,7 +1,7 @@
-//! ① What connections are doing, and one look at all of them every moment.
+//! Tracks the activity of client connections and enforces their timeouts with one periodic sweep.
 //!
-//! A timer a connection, or a request, would have to be polled and armed with each request. So the time here is that of
-//! the last look, and a limit is kept to within two looks.
+//! A timer per connection or request would have to be polled and re-armed for every request. So timestamps here are
+//! those of the last sweep, and a timeout is accurate to within two sweep periods.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
@@ -21,12 +21,12 @@ use crate::door::edge::Edge;
 use crate::door::guest::Relayed;
 use crate::door::message::{Body, Response};
 
-/// Longest time between two looks, and shortest.
+/// The shortest and the longest time between two sweeps.
 const PERIOD: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
-/// Fewer bytes at once on HTTP/2 are pings and their like, which keep no connection open.
+/// On HTTP/2, writes smaller than this are pings and other control frames, which do not count as activity.
 const UPKEEP: usize = 64;
 
-/// All connections of a node.
+/// The registry of a node's client connections, which applies the header and idle timeouts to them.
 pub struct Sweep {
     began: Instant,
     period: Duration,
@@ -35,7 +35,7 @@ pub struct Sweep {
     /// Up to this number of connections, idle HTTP/2 connections stay open: a gRPC client connects to all of its
     /// endpoints, and reconnects at once. An operator who sets the idle timeout gets it for all connections.
     keep_idle_up_to: usize,
-    /// Milliseconds from the beginning to the last look; never 0.
+    /// Milliseconds from `began` to the last sweep. Never 0.
     now: AtomicU64,
     stopping: AtomicBool,
     connections: Mutex<Vec<Arc<Activity>>>,
@@ -58,7 +58,7 @@ impl Sweep {
         })
     }
 
-    /// Look again and again, for ever.
+    /// Sweeps all connections once per period, forever.
     pub async fn run(self: Arc<Self>) {
         loop {
             tokio::time::sleep(self.period).await;
@@ -68,7 +68,7 @@ impl Sweep {
         }
     }
 
-    /// Begin to watch a connection that is served by the task of this waker.
+    /// Registers a connection. `waker` wakes the task that serves it.
     pub fn watch(self: &Arc<Self>, waker: Waker) -> Arc<Activity> {
         let activity = Arc::new(Activity::new(self.clone(), waker));
         self.lock().push(activity.clone());
@@ -78,13 +78,13 @@ impl Sweep {
         activity
     }
 
-    /// From now on connections end as soon as nothing is being answered on them.
+    /// Drains all current and future connections: each closes as soon as it has no request in progress.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         self.lock().iter().for_each(|activity| activity.order(Order::Finish));
     }
 
-    /// Let the connections of now end as soon as nothing is being answered on them, and wait for that.
+    /// Drains the current connections and waits until they have closed.
     pub async fn finish(&self) {
         let finish = |activity: &Arc<Activity>| {
             activity.order(Order::Finish);
@@ -109,7 +109,7 @@ impl Sweep {
             if order != Order::GoOn {
                 activity.order(order);
             }
-            // Whoever else had it has ended.
+            // If this is the last reference, the connection has ended.
             Arc::strong_count(activity) > 1
         });
     }
@@ -119,7 +119,7 @@ impl Sweep {
     }
 }
 
-/// What a connection is told to do.
+/// What the monitor tells a connection to do. A command can only escalate, in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     GoOn,
@@ -127,19 +127,20 @@ pub enum Order {
     Close,
 }
 
-/// What a connection is doing, in the milliseconds of its sweep; 0 is never.
+/// The state of one connection. Timestamps are in milliseconds of the monitor's clock, and 0 means never.
 pub struct Activity {
     sweep: Arc<Sweep>,
     waker: Waker,
     order: AtomicU8,
-    /// Requests being answered, streams included.
+    /// Requests in progress, including streams.
     open: AtomicU32,
     last: AtomicU64,
     head_since: AtomicU64,
     blocked_since: AtomicU64,
     multiplexed: AtomicBool,
-    /// Bytes read between requests: the head of the next one. hyper forgets a length beside a transfer coding, and we
-    /// refuse to guess which of the two somebody in between believed.
+    /// Bytes read between requests, which are the head of the next one. hyper drops `Content-Length` if
+    /// `Transfer-Encoding` is also present. Such a request must be rejected, because a proxy may have used either
+    /// header.
     head: Mutex<Vec<u8>>,
 }
 
@@ -152,7 +153,7 @@ impl Activity {
             order: AtomicU8::new(Order::GoOn as u8),
             open: AtomicU32::new(0),
             last: AtomicU64::new(now),
-            // A connection that says nothing at all is one that is slow with its first head.
+            // A connection that never sends anything is subject to the header timeout.
             head_since: AtomicU64::new(now),
             blocked_since: AtomicU64::new(0),
             multiplexed: AtomicBool::new(false),
@@ -165,7 +166,7 @@ impl Activity {
         self.waker.wake_by_ref();
     }
 
-    /// What to do now; a new order wakes the task of the connection.
+    /// Returns the current command. Sending a new one wakes the connection's task.
     pub fn ordered(&self) -> Order {
         match self.order.load(Ordering::Acquire) {
             0 => Order::GoOn,
@@ -174,7 +175,7 @@ impl Activity {
         }
     }
 
-    /// Bytes came over HTTP/1. Between requests they are the head of the next.
+    /// Records bytes received over HTTP/1. Between requests, up to `head_bytes` of them are kept as the next head.
     pub fn came(&self, bytes: &[u8], head_bytes: usize) {
         let now = self.now();
         self.last.store(now, Ordering::Relaxed);
@@ -189,7 +190,8 @@ impl Activity {
         head.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
 
-    /// Forget the head that was read; true if it has a length, which is only looked for beside a transfer coding.
+    /// Clears the recorded head. If the request has a `Transfer-Encoding` (`coded`), returns whether the head also had
+    /// a `Content-Length`.
     pub fn take_head(&self, coded: bool) -> bool {
         let mut head = self.head.lock().unwrap_or_else(PoisonError::into_inner);
         let end =
@@ -203,12 +205,12 @@ impl Activity {
         found
     }
 
-    /// What came since the last answer.
+    /// Returns the bytes received since the last response.
     pub fn head(&self) -> Vec<u8> {
         self.head.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Bytes were written, or could not be for now.
+    /// Records the result of a write: progress, or that the socket is blocked.
     pub fn wrote(&self, written: &Poll<std::io::Result<usize>>) {
         if let Poll::Ready(count) = written {
             if matches!(count, Ok(UPKEEP..)) || !self.multiplexed.load(Ordering::Relaxed) {
@@ -220,7 +222,7 @@ impl Activity {
         }
     }
 
-    /// It speaks HTTP/2, before any request says so.
+    /// Marks the connection as HTTP/2 before its first request.
     pub fn multiplex(&self) {
         self.multiplexed.store(true, Ordering::Relaxed);
     }
@@ -238,18 +240,18 @@ impl Activity {
         self.sweep.now.load(Ordering::Relaxed)
     }
 
-    /// What the time asks of the connection now.
+    /// Returns the command that the timeouts currently call for.
     fn due(&self) -> Order {
         let Sweep { period, header_timeout, idle_timeout, .. } = &*self.sweep;
         let (head, idle) = (header_timeout.as_millis(), idle_timeout.as_millis());
-        // What is said to have been at one look may have been just before the next.
+        // An event stamped with one sweep's time may have happened just before the next sweep.
         let slack = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
         let over = |since: &AtomicU64, limit: u64| {
             let since = since.load(Ordering::Relaxed);
             since > 0 && self.now().saturating_sub(since) > limit.saturating_add(slack)
         };
         let rests = |since, limit| !self.answering() && over(since, limit);
-        // HTTP/2 gets a GOAWAY first, so that a request which is on its way is not lost.
+        // HTTP/2 gets a GOAWAY first, so that a request in transit is not lost.
         let notice = if self.multiplexed.load(Ordering::Relaxed) { head } else { 0 };
         if over(&self.blocked_since, idle)
             || rests(&self.head_since, head.saturating_add(notice))
@@ -264,7 +266,7 @@ impl Activity {
     }
 }
 
-/// A request being answered.
+/// Counts a request as in progress on its connection until dropped.
 pub struct Open(Arc<Activity>);
 
 impl Open {
@@ -277,10 +279,10 @@ impl Open {
         Self(activity)
     }
 
-    /// A streamed answer is open until its body is dropped, any other until it is made. What is large of either waits in
-    /// [`coracle_app::unsent`] for its reader.
+    /// Prepares a response for sending. A stream stays in progress until its body is dropped, and any other response
+    /// ends here. Large bodies and frames are held in [`coracle_app::unsent`] until the client reads them.
     pub fn until_sent(self, mut response: Response, edge: Edge) -> Response {
-        // HTTP/2 has no such header: there it takes a GOAWAY.
+        // HTTP/2 has no `Connection` header, so send a GOAWAY instead.
         if self.0.multiplexed.load(Ordering::Relaxed) && response.headers().contains_key(header::CONNECTION) {
             self.0.order(Order::Finish);
         }
@@ -294,12 +296,12 @@ impl Open {
                     open: Some(self),
                 }))
             }
-            // gRPC says a refusal in a head that ends the stream.
+            // gRPC reports an error in a head that ends the stream.
             Body::Guest(body) if http_body::Body::is_end_stream(&body) => Body::Empty,
             Body::Guest(body) => {
                 Body::Streamed(axum::body::Body::new(Relayed { body, rest: None, edge, _open: self }))
             }
-            // A stored value is there anyway, whoever reads it.
+            // A shared buffer is a stored value, which stays in memory whether or not the client reads it.
             Body::Whole(bytes) if bytes.len() > SMALL && bytes.is_unique() => {
                 response
                     .headers_mut()
@@ -327,10 +329,10 @@ impl Drop for Open {
     }
 }
 
-/// The frames of an answer that is open until they are dropped.
+/// A response body that sends large frames in pieces, and keeps its request in progress until dropped.
 struct Sent<S> {
     frames: S,
-    /// Of a large one.
+    /// The unsent part of a large frame.
     rest: Option<Rest>,
     edge: Edge,
     open: Option<Open>,
@@ -350,7 +352,7 @@ impl<S: Stream<Item = Result<Bytes, axum::Error>> + Unpin> Stream for Sent<S> {
                     self.rest = Some(self.edge.unsent.keep(frames, 0));
                 }
                 None if self.edge.is_cut_off() => {
-                    // Its reader goes on elsewhere, and only a new connection gets there through a balancer.
+                    // The client must resume on another node, which behind a load balancer requires a new connection.
                     if let Some(Open(activity)) = &self.open {
                         activity.order(Order::Finish);
                     }

@@ -1,10 +1,12 @@
-//! ① An `:authority` that is none is overwritten on its way in, because the library of HTTP/2 resets every call that has one.
+//! Overwrites invalid `:authority` values in incoming HTTP/2 frames, because the h2 library resets every stream that
+//! has one.
 //!
-//! Clients of gRPC send whatever they were told to dial: etcd's 3.4 a URL, its 3.5.0 `#initially=[…]`, others a list. It is the
-//! same for all calls of a connection, so one whose first request is sound is not looked at again.
+//! gRPC clients send whatever they were told to dial: etcd 3.4 sends a URL, etcd 3.5.0 sends `#initially=[…]`, and
+//! others send a list. The value is the same for all requests of a connection, so a connection whose first request is
+//! valid is not inspected again.
 //!
-//! The new value takes the bytes of the old one, and is never longer when decoded. So this end's table of fields (RFC 7541)
-//! forgets nothing before the client's does, and all indices mean the same.
+//! The new value occupies the bytes of the old one and is never longer when decoded. The server's HPACK dynamic table
+//! (RFC 7541) therefore evicts nothing earlier than the client's, and all indices keep their meaning.
 
 use std::ops::Range;
 
@@ -12,12 +14,12 @@ use httlib_huffman::DecoderSpeed;
 use http::uri::Authority;
 
 const PREFACE_BYTES: usize = 24;
-/// Longer ones end their connection.
+/// The largest frame that is inspected. A larger one ends its connection anyway.
 const FRAME_BYTES: usize = 16 * 1024;
 const HEADERS: u8 = 1;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
-/// Of `:authority` in the static table.
+/// Index of `:authority` in the HPACK static table.
 const INDEX: usize = 1;
 
 /// Valid in an authority, but not in a host name.
@@ -28,10 +30,10 @@ pub fn is_overwritten(authority: &str) -> bool {
     !authority.is_empty() && authority.bytes().all(|byte| byte == FILLER)
 }
 
-/// The bytes of one connection pass through it.
+/// A filter over the incoming bytes of one HTTP/2 connection.
 pub struct Mender {
     held: Vec<u8>,
-    /// So many may go on, also of those that have not come yet; `None`: all.
+    /// How many bytes may be passed on, including bytes that have not arrived yet. `None` means all of them.
     cleared: Option<usize>,
     has_mended: bool,
 }
@@ -41,7 +43,7 @@ impl Mender {
         Self { held: Vec::new(), cleared: Some(PREFACE_BYTES), has_mended: false }
     }
 
-    /// The next bytes from the client.
+    /// Adds the next bytes from the client.
     pub fn put(&mut self, bytes: &[u8]) {
         self.held.extend_from_slice(bytes);
         while let Some(start) = self.cleared
@@ -59,20 +61,21 @@ impl Mender {
         }
     }
 
-    /// What may go on, up to so many bytes.
+    /// Removes and returns up to `most` bytes that are ready to be passed on.
     pub fn take(&mut self, most: usize) -> std::vec::Drain<'_, u8> {
         let count = self.cleared.unwrap_or(most).min(most).min(self.held.len());
         self.cleared = self.cleared.map(|cleared| cleared - count);
         self.held.drain(..count)
     }
 
-    /// It has nothing more to do on this connection.
+    /// Whether the filter can be removed from this connection.
     pub fn is_done(&self) -> bool {
         self.cleared.is_none() && self.held.is_empty()
     }
 }
 
-/// Overwrite the authority among the fields from `at` on, if it is spelt out there and is none.
+/// Scans the header block from offset `at`, and overwrites the authority if it is an invalid literal. Returns `Some` if
+/// it did.
 fn mend(block: &mut [u8], at: usize) -> Option<()> {
     let mut fields = Fields { block, at };
     let value = loop {
@@ -107,9 +110,9 @@ struct Fields<'a> {
     at: usize,
 }
 
-/// Where a name or a value lies.
+/// The location of a header name or value in the block.
 struct Literal {
-    /// The first bit of this byte says whether it is in Huffman's code.
+    /// Offset of the length byte, whose first bit marks Huffman coding.
     head: usize,
     bytes: Range<usize>,
 }
@@ -120,7 +123,7 @@ impl Fields<'_> {
         self.block.get(self.at - 1).copied().map(usize::from)
     }
 
-    /// One that begins in the last bits of a byte.
+    /// Decodes an HPACK integer with a prefix of `bits` bits.
     fn number(&mut self, bits: u32) -> Option<usize> {
         let full = (1 << bits) - 1;
         let mut number = self.byte()? & full;
@@ -175,7 +178,8 @@ mod tests {
         bytes
     }
 
-    /// Two requests: as Go's library writes them, and as that of C does. What looks like one between them is data.
+    /// Builds two requests, encoded like those of gRPC for Go and for C. Between them is a DATA frame that resembles a
+    /// request.
     fn connection(value: &[u8], data: &[u8]) -> Vec<u8> {
         let go = [b"\x3f\xe1\x1f\x83\x86\x44\x02/a\x41", value].concat();
         let c = [b"\x00\0\0\0\0\x10\x40", &string(b":authority", 0)[..], value].concat();

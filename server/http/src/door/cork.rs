@@ -1,7 +1,7 @@
-//! ⑦ What HTTP/2 writes in one turn of its connection goes out together.
+//! Coalesces the writes that an HTTP/2 connection makes in one poll.
 //!
-//! Its library flushes behind each piece of data of 256 bytes or more: two system calls and two packets for most answers of
-//! gRPC, whose trailers follow.
+//! h2 flushes after each data frame of 256 bytes or more. Most gRPC responses end with trailers, so they would take two
+//! system calls and two packets.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -13,10 +13,10 @@ use tokio::io::AsyncWrite;
 use crate::door::activity::Activity;
 use crate::door::link::Link;
 
-/// More is not worth the copy.
+/// Capacity of the buffer. Copying more would cost more than it saves.
 const BYTES: usize = 16 * 1024;
 
-/// Bytes that count as written, and are not yet.
+/// Bytes that were reported as written but have not been sent yet.
 #[derive(Default)]
 pub struct Cork(Mutex<Vec<u8>>);
 
@@ -29,7 +29,7 @@ impl Cork {
         self.held().is_empty()
     }
 
-    /// Take all of these, if there is room. Answers how many bytes they are.
+    /// Buffers all of `pieces` and returns their length, or returns `None` if they do not fit.
     pub fn hold(&self, pieces: &[IoSlice<'_>]) -> Option<usize> {
         let (mut held, count) = (self.held(), pieces.iter().map(|piece| piece.len()).sum::<usize>());
         if held.len() + count > BYTES {
@@ -42,7 +42,7 @@ impl Cork {
         Some(count)
     }
 
-    /// Write what is held. A connection that rests keeps no buffer.
+    /// Writes the buffered bytes, then frees the buffer so that an idle connection keeps none.
     pub fn poll_send(
         &self,
         context: &mut Context<'_>,
@@ -63,7 +63,7 @@ impl Cork {
             }
         }
         *held = Vec::new();
-        // If this has to wait, the library's next flush ends it.
+        // If this flush is pending, h2's next flush completes it.
         Pin::new(&mut *stream).poll_flush(context)
     }
 }

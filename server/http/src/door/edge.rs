@@ -1,4 +1,4 @@
-//! What all requests over HTTP share, beside the node itself.
+//! Defines the state that all HTTP requests of a node share.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use crate::door::metrics::Metrics;
 use crate::door::overload::Overload;
 use crate::say::made::Made;
 
-/// What each request has at hand: the [`App`], and what only HTTP needs. Clones are cheap.
+/// The [`App`] together with the state that only HTTP needs. Clones are cheap.
 #[derive(Clone)]
 pub struct Edge(Arc<Shared>);
 
-/// See [`Edge`].
+/// The contents of [`HttpState`].
 pub struct Shared {
     pub app: App,
     pub metrics: Metrics,
     pub hosts: Hosts,
     pub guest: Guest,
     pub made: Made,
-    /// Id of this node, as a header.
+    /// This node's ID as a header value.
     pub member: HeaderValue,
     pub identity: Identity,
-    /// What is answered to one request too many.
+    /// The response to requests beyond the concurrency limit.
     pub overload: Overload,
 }
 

@@ -1,6 +1,7 @@
-//! ⑦ Refusals that pass, as a browser's `EventSource` needs them.
+//! Reports transient errors in a form that a browser's `EventSource` retries.
 //!
-//! It gives up for good at any status but 200, and comes back when a stream ends (HTML Standard 9.2.3).
+//! An `EventSource` gives up permanently on any status other than 200, but reconnects when a stream ends (HTML Standard
+//! 9.2.3).
 
 use http::{HeaderValue, Method, StatusCode, header};
 
@@ -9,7 +10,7 @@ use crate::door::message::{Body, Request, Response};
 
 pub const EVENT_STREAM: &str = "text/event-stream";
 
-/// A caller that asks for server-sent events by `Accept`.
+/// A client that requested server-sent events with the `Accept` header.
 #[derive(Clone, Copy)]
 pub struct EventSource {
     last_id: Option<u64>,
@@ -26,7 +27,7 @@ impl EventSource {
         })
     }
 
-    /// Make a stream of one `error` frame of a refusal that passes; leave all other answers as they are.
+    /// Turns a 429, 503 or 504 response into a 200 stream with one `error` frame. Leaves other responses unchanged.
     pub fn keep_trying(self, response: &mut Response) {
         let (429 | 503 | 504, Body::Whole(problem)) = (response.status().as_u16(), response.body()) else {
             return;
@@ -37,7 +38,7 @@ impl EventSource {
     }
 
     fn frame(self, problem: &str) -> String {
-        // Some readers forget their place at an event without an id.
+        // Some clients forget their position when an event has no ID.
         let id = self.last_id.map(|id| format!("id: {id}\n")).unwrap_or_default();
         format!("retry: 1000\nevent: error\n{id}data: {{\"type\":\"error\",\"problem\":{problem}}}\n\n")
     }

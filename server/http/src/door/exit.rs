@@ -1,4 +1,5 @@
-//! ⑦ The way out for an answer: its pass is checked again, a wait or stream is watched over, and the audit log is told.
+//! Applies access control to responses: re-checks permissions, ends waits and streams when access is revoked, and
+//! writes the audit log.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,11 +23,11 @@ use crate::say::frame::Frames;
 use crate::say::problem::{Carried, Refused};
 use crate::say::respond::{self, REVISION};
 
-/// Among the extensions of an answer: write it into the audit log, with this detail, and as the deed of this one.
+/// A response extension that requests an audit log entry with this detail and, if set, on behalf of this principal.
 #[derive(Clone)]
 pub struct Noted(pub String, pub Option<Principal>);
 
-/// What a call leaves at the gate for its answer.
+/// What the auth middleware keeps of an authorized request in order to check its response.
 pub struct Entered {
     pub way: &'static Way,
     pub pass: Pass,
@@ -34,7 +35,7 @@ pub struct Entered {
 }
 
 impl Entered {
-    /// The answer that leaves. Most have nothing to do at the exit.
+    /// Checks the response. Most responses need no [`HttpResponseGuard`] and are returned unchanged.
     pub fn leave(self, edge: &Edge, peer: &Arc<Peer>, response: Response) -> Response {
         let is_plain = !matches!(response.body(), Body::Streamed(_))
             && response.extensions().is_empty()
@@ -44,14 +45,14 @@ impl Entered {
     }
 }
 
-/// See the module.
+/// Follows one request until its response is complete, to re-check its permissions and to audit it.
 pub struct Exit {
     edge: Edge,
     peer: Arc<Peer>,
     pub pass: Pass,
     way: &'static Way,
     target: Option<PathAndQuery>,
-    /// It administers, and has no line yet.
+    /// Whether the request must be audited and has no audit log entry yet.
     owes_a_line: bool,
 }
 
@@ -95,17 +96,17 @@ impl Exit {
         response
     }
 
-    /// The target is a part of the buffer that the request was read into.
+    /// Copies the target before a long wait, because it is a slice of the connection's read buffer.
     fn stay(&mut self) {
         self.target = self.target.take().and_then(|target| target.as_str().parse().ok());
     }
 
-    /// Of a change that was under way.
+    /// Converts an error that interrupted the request. A write may already have been applied, so its effect is unknown.
     fn midway(&self, fault: Fault) -> Refused {
         if self.way.reads() { fault } else { fault.after_entry() }.into()
     }
 
-    /// The answer, once the audit log has what it wants of it.
+    /// Adds the token expiry header, and writes an audit log entry if the response calls for one.
     fn told(&mut self, mut response: Response) -> Response {
         let expires = self.pass.expires_soon().map(|end| coracle_api::Instant::from_unix_ms(end.0));
         if let Some(value) = expires.and_then(|end| end.to_string().try_into().ok()) {
@@ -125,7 +126,7 @@ impl Exit {
     }
 
     fn write(&self, who: Option<&Principal>, detail: &str, ending: Ending) {
-        // Who has put a secret into a query is told that it is unknown; it is not kept.
+        // Log only known parameters, because a client may have put a secret in the query by mistake.
         let target = self.target.as_ref().map_or(self.way.route, PathAndQuery::path);
         let query = self.target.as_ref().and_then(PathAndQuery::query).unwrap_or_default();
         let is_shown = |pair: &&str| SHOWN.contains(&pair.split('=').next().unwrap_or_default());
@@ -136,7 +137,7 @@ impl Exit {
     }
 }
 
-/// Parameters that say what a call is about.
+/// The query parameters that identify a request's subject and are written to the audit log.
 const SHOWN: &[&str] = &[
     "key",
     "prefix",
@@ -161,14 +162,14 @@ impl Drop for Exit {
     }
 }
 
-/// A stream that ends with its pass.
+/// A response stream that ends with an error when the client loses its permissions.
 struct Watched {
     pieces: Option<BodyDataStream>,
     vigil: Vigil,
     exit: Exit,
-    /// In which form its frames are; `None` of a file.
+    /// Whether the frames are server-sent events. `None` for a file download, which has no frames.
     sse: Option<bool>,
-    /// A frame is begun and not ended.
+    /// Whether the last piece ended in the middle of a frame.
     is_within: bool,
 }
 
@@ -180,7 +181,7 @@ impl Stream for Watched {
         let fault = match vigil.poll_lapsed(context) {
             Poll::Ready(fault) => fault,
             Poll::Pending => match pieces.poll_next_unpin(context) {
-                // The state shows a change before anybody is woken by it.
+                // A revocation is visible in the state before its watchers are woken, so check each piece.
                 Poll::Ready(Some(Ok(piece))) => match vigil.pass.check(&vigil.app) {
                     Ok(()) => {
                         self.is_within = !piece.ends_with(b"\n");

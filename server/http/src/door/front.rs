@@ -1,4 +1,5 @@
-//! ① ⑦ The front door: what every request passes on its way in, and every answer on its way out.
+//! Runs every request through admission control, the host and origin checks, routing and authentication. Adds the
+//! common headers and metrics to every response, and serializes errors.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -32,7 +33,7 @@ use crate::say::{json, respond};
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Marks a request whose head gives both a length and a transfer coding.
+/// Marks a request that has both a `Content-Length` and a `Transfer-Encoding`.
 #[derive(Clone, Copy)]
 pub struct Ambiguous;
 
@@ -46,10 +47,10 @@ impl Service {
         Self(edge)
     }
 
-    /// Answer one request. Never panics: a panic of a handler is answered with `internal`.
+    /// Handles one request. A panic in a handler is caught and returned as the error `internal`.
     ///
     /// # Errors
-    /// Its caller is gone.
+    /// Fails if the client has disconnected.
     pub async fn answer(self, request: Request, peer: Arc<Peer>) -> Result<Response, Gone> {
         let started = Instant::now();
         let Self(edge) = self;
@@ -63,7 +64,7 @@ impl Service {
         let mut account = Account::open(&edge, &request, &peer, id);
         let is_last = is_last(&request);
         let event_source = EventSource::of(&request);
-        // Only by POST does a caller take what others may want.
+        // Only POST requests acquire resources that other clients may be waiting for.
         let link = (method == Method::POST).then(|| peer.link.clone());
         let has_left = |link: &Weak<Link>| link.upgrade().is_none_or(|link| link.was_closed());
         if link.as_ref().is_some_and(|link| takes(request.uri().path()) && has_left(link)) {
@@ -82,8 +83,8 @@ impl Service {
             }
             (route, answered(&edge, &id, account.as_deref_mut(), response, link, &mut parked).await?)
         } else {
-            // Before anything is looked at: when there is too much to do, this is what there is most of. In a box,
-            // because hyper keeps the place of what answers for as long as a connection lives.
+            // Reject before any parsing, because under overload this is the most common path. Boxed, because hyper
+            // keeps the memory of this future for the lifetime of the connection.
             Box::pin(body::forget(request)).await;
             edge.rejections.count(Code::Overloaded);
             if let Some(account) = &mut account {
@@ -133,17 +134,17 @@ impl Service {
     }
 }
 
-/// The answer of a guest, counted, logged and traced as ours are.
+/// Passes a request to the etcd API, with the same metrics, logging and tracing as native requests.
 async fn visited(edge: &Edge, visit: Visit, request: Request, peer: &Peer) -> Result<Response, Gone> {
     let (started, id, method) = (Instant::now(), RequestId::next(), request.method().clone());
     let mut account = Account::open(edge, &request, peer, id);
-    // HTTP/2 finds out by its pings whether somebody is still there.
+    // HTTP/2 detects dead clients with its own pings.
     let is_alone = request.version() < Version::HTTP_2;
     let closes = is_alone && (is_last(&request) || edge.is_leaving());
     if let Some(account) = &mut account {
         (account.route, account.is_grpc) = (visit.route, visit.is_grpc);
     }
-    // No browser speaks gRPC, whose clients often name another host than they reach.
+    // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
     let answer = match if visit.is_grpc { Ok(()) } else { check(edge, &request, peer) } {
         Ok(()) => Ok((visit.answer)(edge.app.clone(), peer.visitor.clone(), request)),
         Err(refused) if refused.0.code == Code::HostNotAllowed => {
@@ -178,13 +179,15 @@ async fn visited(edge: &Edge, visit: Visit, request: Request, peer: &Peer) -> Re
     Ok(response)
 }
 
-/// Whether no request can follow on its connection: the end of its body is in doubt, or too far away.
+/// Whether the connection must close after this request, because its body has ambiguous framing or is too long to
+/// drain.
 fn is_last(request: &Request) -> bool {
     request.extensions().get::<Ambiguous>().is_some()
         || (request.body().size_hint().lower() > body::DRAIN_BYTES && request.version() < Version::HTTP_2)
 }
 
-/// The route it is counted under, the answer under way, and what it needs at its exit if it has not passed that.
+/// Checks and routes a request, and starts its handler. Returns the route label for metrics, the handler's future, and
+/// the response check if the future does not perform it.
 fn handled(
     edge: &Edge,
     request: Request,
@@ -204,7 +207,8 @@ fn handled(
     }
 }
 
-/// With a `link`, a wait goes on only while the caller is at its other end. `parked` gets the time at which it began.
+/// Awaits a deferred response and serializes its error, if any. With a `link`, the wait is canceled when the client
+/// disconnects. Sets `parked` to the time at which the wait began.
 async fn answered(
     edge: &Edge,
     id: &RequestId,
@@ -213,7 +217,7 @@ async fn answered(
     link: Option<Weak<Link>>,
     parked: &mut Option<Instant>,
 ) -> Result<Response, Gone> {
-    // What handled the request is gone by now: one that waits keeps only what its answer needs.
+    // The handler's future is already dropped, so a waiting request keeps only what its response needs.
     while let Some(pending) = respond::pending(&mut response) {
         parked.get_or_insert_with(Instant::now);
         let wait = sound(id, account.as_deref(), pending);
@@ -228,7 +232,7 @@ async fn answered(
     })
 }
 
-/// The response, whatever happens.
+/// Awaits a handler and turns both errors and panics into responses.
 fn sound(
     id: &RequestId,
     account: Option<&Account>,
@@ -239,14 +243,14 @@ fn sound(
             panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
         let (panic, traceparent) = (message.unwrap_or("unknown"), account::logged(account));
         tracing::error!(request = %id, traceparent, panic, "a request handler panicked");
-        let detail = "an unexpected error; it is in the log of this node";
+        let detail = "internal server error; see this node's log for details";
         Err(Problem::new(Code::Internal, detail).into())
     };
     let answered = AssertUnwindSafe(account::within(account, answer)).catch_unwind();
     answered.map(move |answered| answered.unwrap_or_else(panicked).unwrap_or_else(Refused::into_response))
 }
 
-/// The answer to HEAD: as to GET, with the length of what is not sent.
+/// Turns a GET response into a HEAD response: drops the body but keeps its length.
 fn without_body(response: Response) -> Response {
     let (mut head, body) = response.into_parts();
     if let Some(length) = body.size_hint().exact() {
@@ -255,14 +259,14 @@ fn without_body(response: Response) -> Response {
     Response::from_parts(head, Body::Empty)
 }
 
-/// What would stand in the way of others is not done for a caller that has left. Other changes are: some callers send
-/// them and close.
+/// Whether the path acquires something that would block other clients. Such a request is skipped if its client has
+/// disconnected. Other writes are applied, because some clients send them and close without waiting.
 fn takes(path: &str) -> bool {
     path == "/v1/locks"
         || ["/acquire", "/campaign", "/receive", "/enter"].iter().any(|verb| path.ends_with(verb))
 }
 
-/// Requests that no handler shall see: for hosts that are not ours, from other sites, ambiguous in their framing.
+/// Rejects requests for unknown hosts, cross-origin writes, and requests with ambiguous framing.
 fn check(edge: &Edge, request: &Request, peer: &Peer) -> Answer<()> {
     let headers = request.headers();
     let host = authority(request.uri(), headers)?;
@@ -270,14 +274,19 @@ fn check(edge: &Edge, request: &Request, peer: &Peer) -> Answer<()> {
         return Err(Problem::invalid("header", "host", "required").into());
     }
     if request.extensions().get::<Ambiguous>().is_some() {
-        let detail = "not together with transfer-encoding: where would the body end?";
+        let detail = "cannot be combined with transfer-encoding, because the body length would be ambiguous";
         return Err(Problem::invalid("header", "content-length", detail).into());
     }
     if let Some(host) = host
         && peer.host.get().is_none_or(|known| **known != *host)
     {
         if is_overwritten(host) {
-            return Err(Problem::invalid("header", "host", "not a host with an optional port").into());
+            return Err(Problem::invalid(
+                "header",
+                "host",
+                "must be a host name or address with an optional port",
+            )
+            .into());
         }
         if edge.hosts.allows(host) {
             let _ = peer.host.set(host.into());
@@ -297,20 +306,24 @@ fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Answer<Option<&'a str>
     }
     let mut hosts = headers.get_all(header::HOST).iter();
     let invalid = |detail: &str| Refused::from(Problem::invalid("header", "host", detail));
-    let host =
-        hosts.next().map(|host| host.to_str().map_err(|_| invalid("not visible ASCII"))).transpose()?;
+    let host = hosts
+        .next()
+        .map(|host| host.to_str().map_err(|_| invalid("must contain only visible ASCII characters")))
+        .transpose()?;
     if hosts.next().is_some() {
-        return Err(invalid("given twice"));
+        return Err(invalid("must not be repeated"));
     }
     Ok(host)
 }
 
-/// After Go 1.25's `CrossOriginProtection`: a browser says where a request comes from; others say nothing.
+/// Rejects a cross-origin browser request, like Go 1.25's `CrossOriginProtection`. Other clients send neither header.
 fn same_origin(headers: &HeaderMap, host: Option<&str>, peer: &Peer) -> Answer<()> {
     let denied = |name: &str, value: &HeaderValue| {
         let shown = String::from_utf8_lossy(value.as_bytes());
-        let problem =
-            Problem::new(Code::CrossOriginDenied, format!("another site sent this {name}={shown:?}"));
+        let problem = Problem::new(
+            Code::CrossOriginDenied,
+            format!("cross-origin writes are not allowed {name}={shown:?}"),
+        );
         Refused::from(problem.with(name, shown))
     };
     if let Some(site) = headers.get(&SEC_FETCH_SITE) {
@@ -322,13 +335,14 @@ fn same_origin(headers: &HeaderMap, host: Option<&str>, peer: &Peer) -> Answer<(
     }
     let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
     let text = origin.to_str().unwrap_or_default();
-    // A proxy may have ended TLS. The other way round it is a page that anybody on the way could have written.
+    // Allow an HTTPS origin on a plain connection, because a proxy may have terminated TLS. Reject an HTTP origin on a
+    // TLS connection, because anyone on the network path could have written that page.
     let site = text.strip_prefix("https://").or(text.strip_prefix("http://").filter(|_| !peer.secure));
     let ours = site.zip(host).is_some_and(|(site, host)| site.eq_ignore_ascii_case(host));
     if ours { Ok(()) } else { Err(denied("origin", origin)) }
 }
 
-/// A problem as a response, with what only the front door knows.
+/// Serializes a problem, adding the request ID, trace context, revision and response headers.
 fn written(edge: &Edge, mut problem: Problem, id: &RequestId, account: Option<&mut Account>) -> Response {
     problem.instance = Some(format!("/requests/{id}"));
     let traceparent = account::logged(account.as_deref());
@@ -339,12 +353,12 @@ fn written(edge: &Edge, mut problem: Problem, id: &RequestId, account: Option<&m
         account.problem = Some(problem.code);
     }
     if problem.code == Code::Unauthenticated {
-        // How much goes on is no business of strangers.
+        // The revision reveals how busy the cluster is, so hide it from unauthenticated clients.
         problem.revision = Some(0);
     } else if problem.revision.is_none() {
         problem.revision = Some(edge.revision().0);
     }
-    // Refusals for overload are counted and not told one by one: that would be work, when there is too much of it.
+    // Overload errors are counted but not logged, because logging would add to the load.
     if problem.status >= 500 && problem.code != Code::Overloaded {
         tracing::warn!(request = %id, traceparent, code = problem.code.as_str(), detail = ?problem.detail, "request failed");
     }
@@ -357,11 +371,11 @@ fn written(edge: &Edge, mut problem: Problem, id: &RequestId, account: Option<&m
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
     headers.insert(REVISION, respond::number(problem.revision.unwrap_or_default()));
     let sends_away = match problem.code {
-        // A sound node says these, too: of a revision that does not exist, of a slow disk.
+        // A healthy node also returns these codes, for a revision that does not exist or when its disk is slow.
         Code::NotReady | Code::CommitTimeout => edge.is_cut_off(),
         _ => problem.retry == Retry::OtherNode,
     };
-    // Behind a balancer only a new connection leads to another node.
+    // Behind a load balancer, only a new connection can reach another node.
     if sends_away {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -382,7 +396,7 @@ fn written(edge: &Edge, mut problem: Problem, id: &RequestId, account: Option<&m
     response
 }
 
-/// Identity of a request: a UUID of version 7, as text only where it is shown.
+/// Identifies a request. It is a version 7 UUID, formatted only when needed.
 #[derive(Clone, Copy)]
 pub struct RequestId(uuid::Uuid);
 
@@ -393,7 +407,7 @@ impl RequestId {
         let millis = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(0));
-        // Random by process, counted within it: unique without drawing for each request.
+        // Random per process and counted within it, so IDs are unique without generating randomness per request.
         let mut random = *PROCESS.get_or_init(rand::random);
         let count = COUNTER.fetch_add(1, Ordering::Relaxed).to_be_bytes();
         random[4..].iter_mut().zip(&count[2..]).for_each(|(byte, count)| *byte ^= count);
@@ -443,7 +457,7 @@ mod tests {
         assert!(check(Some("none"), None, false));
         assert!(check(None, Some("http://localhost:7070"), false));
         assert!(check(None, Some("https://LOCALHOST:7070"), true));
-        assert!(check(None, Some("https://localhost:7070"), false), "behind a proxy that ends TLS");
+        assert!(check(None, Some("https://localhost:7070"), false), "behind a proxy that terminates TLS");
         assert!(!check(None, Some("http://localhost:7070"), true));
         for site in ["cross-site", "same-site", "anything"] {
             assert!(!check(Some(site), None, false), "{site}");

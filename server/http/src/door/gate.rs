@@ -1,4 +1,4 @@
-//! ① Who asks, and whether that one may: before a handler sees the request. What is checked later: [`super::exit`].
+//! Authenticates and authorizes a request before its handler runs. [`super::response_guard`] makes the later checks.
 
 use coracle_app::Caller;
 use coracle_app::access::{Pass, Proof, Want};
@@ -17,7 +17,10 @@ use crate::say::problem::{Answer, Refused};
 use crate::say::respond::{self, REVISION};
 use crate::topics;
 
-/// The answer under way. Most calls are let in at once and have their exit still before them, which costs nothing until then.
+/// Starts the handler of an authorized request.
+///
+/// Most requests are authorized from cached state. For those, the result includes an [`AuthorizedRequest`], with which
+/// the caller must check the response. Otherwise the returned future does that itself.
 pub fn enter(mut call: Call, way: &'static Way) -> (Handled, Option<Entered>) {
     if way.access == Access::Public {
         let (is_closed, handled) = (call.edge.is_closed(), call.hand_to(&way.handler));
@@ -41,7 +44,7 @@ pub fn enter(mut call: Call, way: &'static Way) -> (Handled, Option<Entered>) {
     }
     match pass {
         Some(pass) if !way.is_audited(&call.edge) && is_let_in(&call, way, &pass) => {
-            // Only the refusals of somebody who is known are worth a target.
+            // The target is needed only to audit rejections of authenticated clients.
             let target = call.uri.path_and_query().filter(|_| !pass.is_stranger()).cloned();
             call.pass = pass.clone();
             (call.hand_to(&way.handler), Some(Entered { way, pass, target }))
@@ -50,14 +53,16 @@ pub fn enter(mut call: Call, way: &'static Way) -> (Handled, Option<Entered>) {
     }
 }
 
-/// The operator's own calls, which set up access control and find the members to query, are not worth reporting.
+/// Starts the authentication dry run for this request. The operator's own requests, which set up access control and
+/// find the members to query, are not worth reporting.
 fn start_trial(call: &Call, way: &Way, pass: &Pass) {
     let is_setup =
         || way.route.starts_with("/v1/auth/") || (way.route == "/v1/members" && way.method.is_safe());
     pass.start_trial(&call.edge, way.route, is_setup);
 }
 
-/// Whether [`admit`] would say yes without asking anybody. Ways that need more of it are all audited.
+/// Whether [`authorize`] would succeed from cached state alone. Routes that need its other steps are all audited, so
+/// they never take this path.
 fn is_let_in(call: &Call, way: &Way, pass: &Pass) -> bool {
     let is_granted = |want| pass.grant(&call.edge, want).is_none();
     pass.is_stranger()
@@ -93,7 +98,8 @@ async fn admit(call: &mut Call, way: &Way, pass: Result<Pass, Proof>) -> Answer<
         },
     };
     if way.access == Access::Password {
-        // Whoever sends a head and no body shall not keep those out who are known. Passwords have a line of their own.
+        // A client that sends a head but no body must not hold a slot that authenticated clients need. Password checks
+        // have their own queue.
         call.admitted = None;
     }
     call.pass.count_request(&call.edge, || way.frees())?;
@@ -102,7 +108,7 @@ async fn admit(call: &mut Call, way: &Way, pass: Result<Pass, Proof>) -> Answer<
             call.pass.demand(&call.edge, want).await?;
         }
     }
-    // Members are changed beside the log.
+    // Membership changes bypass the state machine's permission check, so confirm the permissions here.
     if matches!(way.access, Access::Admin | Access::Privilege(_)) && !way.method.is_safe() {
         Box::pin(call.pass.confirm(&call.edge)).await?;
     }
@@ -132,7 +138,7 @@ fn wants(call: &Call, way: &Way) -> Answer<[Option<Want>; 2]> {
     Ok([first.map(Want::Right), second.map(Want::Right)])
 }
 
-/// The object in the path, or those that a list is asked for.
+/// Returns the names to authorize: the object in the path, or the prefix of a list request.
 fn names(call: &Call, way: &Way, family: Family) -> Answer<Names> {
     if way.route.contains('{') {
         return Ok(rights::object(family, &call.name(NAME)?));
@@ -142,7 +148,7 @@ fn names(call: &Call, way: &Way, family: Family) -> Answer<Names> {
 }
 
 impl Call {
-    /// Ask for a right that only the handler knows of.
+    /// Requires a permission that only the handler can determine. On failure, the request body is discarded.
     pub async fn demand(&mut self, need: impl FnOnce() -> Need) -> Answer<()> {
         if self.pass.is_stranger() {
             return Ok(());
@@ -161,7 +167,8 @@ impl Call {
         Ok(demanded?)
     }
 
-    /// The caller of the renewal of a claim. That does not pass the log, which judges the session of all else.
+    /// Builds the caller of a claim renewal and checks that it may renew `session`. Renewals bypass the log, where the
+    /// session of every other request is checked.
     pub async fn renews(&mut self, session: SessionId) -> Answer<Caller> {
         self.claim(true)?;
         let caller = self.asks().await?;

@@ -1,4 +1,5 @@
-//! ① ⑦ Another protocol on the same connections. It is given its requests, and says all of its answers itself.
+//! Lets another protocol, such as etcd's, share the client connections. Matching requests are delegated to it, and it
+//! produces their complete responses.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -21,26 +22,29 @@ use crate::door::message::Request;
 
 pub type GuestBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 
-/// Says whether a request is one of its own.
+/// Returns `Some` if a request belongs to the other protocol.
 pub type Guest = fn(&Request) -> Option<Visit>;
 
-/// A request that a guest takes.
+/// A request that the other protocol handles.
 pub struct Visit {
-    /// What it is counted under.
+    /// The route label for metrics.
     pub route: &'static str,
     /// `Host` and `Origin` are checked unless it is a gRPC call.
     pub is_grpc: bool,
     /// The 421 response with this message, in the error format of the request's API.
     pub reject_host: fn(&Request, &str) -> http::Response<GuestBody>,
-    /// Its time is counted as that of a wait, which ends when its caller is gone.
+    /// Whether the request may wait. Its time is then counted as wait time, and it is canceled if the client
+    /// disconnects.
     pub waits: bool,
-    /// An answer whose status does not say how it has ended has another one among its extensions.
+    /// Handles the request. If the HTTP status does not reflect the outcome, the response has the effective status as
+    /// an extension.
     pub answer: Box<dyn FnOnce(App, Arc<Visitor>, Request) -> Answering + Send>,
 }
 
 type Answering = BoxFuture<'static, http::Response<GuestBody>>;
 
-/// Have the connection probed while a stream is open: it may be silent for ever, and so would be a machine that is lost.
+/// Enables TCP keepalive while a streaming body is open. The stream may be silent indefinitely, and without probes a
+/// dead client would look the same.
 pub fn probe_meanwhile(body: &mut GuestBody, link: &Weak<Link>, edge: &Edge) {
     if body.size_hint().exact().is_none() {
         let presence = Presence::listening(link.clone(), edge.config.idle_timeout.as_duration());
@@ -52,7 +56,8 @@ pub fn probe_meanwhile(body: &mut GuestBody, link: &Weak<Link>, edge: &Edge) {
     }
 }
 
-/// The body of a guest's answer, with its trailers. What is large of it waits in [`coracle_app::unsent`] for its reader.
+/// The body of a delegated response, including trailers. Large frames are held in [`coracle_app::unsent`] until the
+/// client reads them.
 pub struct Relayed {
     pub body: GuestBody,
     pub rest: Option<Rest>,

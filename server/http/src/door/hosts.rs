@@ -1,4 +1,4 @@
-//! ① The `Host` check against DNS rebinding, in which a web page points its own domain name at this node.
+//! Checks the `Host` header to prevent DNS rebinding, in which a web page points its own domain name at this node.
 //!
 //! Such a page cannot pass TLS, because the certificate lacks its name, and it has no credentials. So the check applies
 //! only to plain HTTP while authentication is disabled (ADR 0038).
@@ -14,8 +14,8 @@ use http::{Method, header};
 /// Rejected names that are logged, each once. Clients choose them, so their number is bounded.
 const LOGGED_NAMES: usize = 100;
 
-/// Names that a `Host` header may carry. Addresses always may: a browser cannot be tricked into sending a request
-/// for a name to an address and still name the address.
+/// The names that a `Host` header may contain. IP addresses are always allowed, because DNS rebinding cannot make a
+/// browser put an address in the header.
 #[derive(Debug)]
 pub struct Hosts {
     allowed: Vec<HostPattern>,
@@ -23,7 +23,8 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// `localhost`, the name of this machine, those of `--allowed-host`, and the `advertised` ones (`host:port`).
+    /// Allows `localhost`, this machine's name, the patterns of `--allowed-host`, and the `advertised` addresses
+    /// (`host:port`).
     #[must_use]
     pub fn new(allowed: &[HostPattern], advertised: impl IntoIterator<Item = String>) -> Self {
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -33,7 +34,7 @@ impl Hosts {
         Self { allowed: own.chain(allowed.iter().cloned()).collect(), logged: Mutex::default() }
     }
 
-    /// Whether a request for this authority (`host` or `host:port`) is for us.
+    /// Whether this authority (`host` or `host:port`) is allowed.
     #[must_use]
     pub fn allows(&self, authority: &str) -> bool {
         host_of(authority).parse::<IpAddr>().is_ok()
@@ -42,7 +43,7 @@ impl Hosts {
 
     /// The error for a request to another host. Logs the name, because many clients do not show the response.
     pub(super) fn reject(&self, authority: &str) -> Problem {
-        // No name in the DNS is longer.
+        // No DNS name is longer than this.
         let host = authority.get(..260).unwrap_or(authority);
         let name = if host.parse::<HostPattern>().is_ok() { host_of(host) } else { "NAME" };
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
@@ -62,8 +63,8 @@ impl Hosts {
 /// Whether a request must name an allowed host, on a plain port without authentication.
 ///
 /// `/v1` always requires it. etcd accepts any name by default, so its APIs and the monitoring endpoints require it only
-/// from browsers. A browser adds `Origin` to every request except a same-origin GET or HEAD. Those have no `Sec-Fetch-*`
-/// over plain HTTP either, but they have `Accept-Language`, which a page can change but not remove.
+/// from browsers. A browser adds `Origin` to every request except a same-origin GET or HEAD. Those have no
+/// `Sec-Fetch-*` over plain HTTP either, but they have `Accept-Language`, which a page can change but not remove.
 pub(super) fn is_checked<B>(request: &http::Request<B>) -> bool {
     let has = |name| request.headers().contains_key(name);
     let agent = request.headers().get(header::USER_AGENT);

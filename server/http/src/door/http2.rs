@@ -1,8 +1,9 @@
-//! ① ⑦ HTTP/2 connections, served by the h2 library directly (ADR 0038).
+//! Serves HTTP/2 connections with the h2 library directly (ADR 0038).
 //!
-//! h2 stores each unread DATA frame and each unaccepted request at a cost of a few hundred bytes, and closes a connection
-//! that has too many. Ordinary gRPC clients reach those limits. So a connection reads at most [`TURN_BYTES`] at a time,
-//! and then takes everything out of h2. Only flow control limits a client, and only flow control bounds its memory.
+//! h2 stores each unread DATA frame and each unaccepted request at a cost of a few hundred bytes, and closes a
+//! connection that has too many. Ordinary gRPC clients reach those limits. So a connection reads at most
+//! [`POLL_READ_BYTES`] at a time, and then takes everything out of h2. Only flow control limits a client, and only flow
+//! control bounds its memory.
 
 mod inbox;
 mod response;
@@ -130,7 +131,7 @@ fn builder(body_timeout: Duration) -> Builder {
         .max_send_buffer_size(SEND_BUFFER)
         .max_local_error_reset_streams(Some(STREAM_ERRORS))
         .reset_stream_duration(body_timeout)
-        // One turn bounds these two. h2 also charges frames that it discards, and never refunds those.
+        // The read limit per poll bounds these two. h2 also charges frames that it discards, and never refunds those.
         .max_pending_accept_reset_streams(TURN_BYTES)
         .data_frame_budget(usize::MAX);
     builder

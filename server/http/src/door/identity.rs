@@ -1,4 +1,5 @@
-//! ① ⑦ The `Coracle-Cluster` header: it identifies the cluster in every response, and is a precondition in a request.
+//! Implements the `Coracle-Cluster` header, which identifies the cluster in every response and is a precondition in a
+//! request.
 
 use std::sync::{PoisonError, RwLock};
 

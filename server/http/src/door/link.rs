@@ -1,8 +1,8 @@
-//! ① The link to a caller: whether somebody is still at the other end of a connection.
+//! Detects whether the client of a connection is still there.
 //!
-//! A machine that loses power or network closes nothing. So while a caller waits in a line, holds something or listens to
-//! a stream without heartbeats, the kernel probes its connection (TCP keepalive), and nothing is renewed or handed out for a
-//! caller that does not acknowledge. Other connections are not probed.
+//! A machine that loses power or its network does not close its connections. So TCP keepalive is enabled while a client
+//! waits, holds something, or reads a stream without heartbeats. Nothing is renewed for, or delivered to, a client that
+//! does not acknowledge the probes. Other connections are not probed.
 
 #[cfg(target_os = "linux")]
 mod kernel;
@@ -29,12 +29,12 @@ pub use presence::{Gone, Presence, while_there};
 
 /// Silence after which the kernel sends a probe.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
-/// Probes without an answer, one a second, that end a connection on which nothing is held.
+/// Unacknowledged probes, one per second, after which a connection that holds nothing is closed.
 const PROBES: u32 = 4;
-/// Between two looks at what the kernel does not announce.
+/// Polling interval for socket state that the kernel does not signal.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// The socket of a connection. Requests refer to it weakly: it closes with its connection.
+/// The socket of a client connection. Requests hold weak references, so that it closes when the connection ends.
 #[derive(Debug)]
 pub struct Link {
     stream: Mutex<Stream>,
@@ -48,18 +48,18 @@ pub struct Link {
 struct Probing {
     /// Waits and holds on this connection.
     callers: usize,
-    /// The longest outage that one of them wanted to outlive.
+    /// The longest network outage that any of them must survive.
     patience: Option<Duration>,
 }
 
-/// What the kernel knows of the other end of a connection.
+/// The kernel's view of the remote end of a TCP connection.
 #[derive(Debug)]
 pub struct OtherEnd {
-    /// Since anything came from it.
+    /// Time since anything was received.
     silence: Duration,
     /// A probe or a retransmission is not acknowledged yet.
     is_overdue: bool,
-    /// It has no room for what is to be sent. Then it is probed ever more rarely, and its silence means nothing.
+    /// Whether the remote receive window is zero. The kernel then probes less and less often, so silence means nothing.
     is_full: bool,
 }
 
@@ -83,8 +83,8 @@ impl Link {
         self.stream.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the runtime has heard that the other end has closed. Costs a system call only the first time: tokio reads
-    /// from a new connection before it has heard anything of it.
+    /// Whether tokio has seen the client close the connection. Only the first call makes a system call, because tokio
+    /// reads from a new connection before it has received any readiness event for it.
     pub fn was_closed(&self) -> bool {
         if self.is_new.swap(false, Ordering::Relaxed) {
             return self.is_closed();
@@ -93,13 +93,13 @@ impl Link {
         matches!(ready, Some(Ok(ready)) if ready.is_read_closed())
     }
 
-    /// Whether the other end has closed by now, even behind bytes that nobody has read.
+    /// Asks the kernel whether the client has closed the connection, even if unread bytes remain.
     fn is_closed(&self) -> bool {
         kernel::is_closed(self.stream().tcp())
     }
 
-    /// Ready when a caller that waits or holds has closed; for the task of the connection, which keeps `pause`. With HTTP/1
-    /// hyper stops looking for that as soon as one byte lies behind the request.
+    /// Ready when a client that waits or holds has closed the connection. The connection's task calls this and owns
+    /// `pause`. It is needed on HTTP/1, where hyper stops checking for a close once any byte follows the request.
     pub fn poll_closed(&self, context: &mut Context<'_>, pause: &mut Pause) -> Poll<()> {
         if self.multiplexed || !self.is_probed.load(Ordering::Relaxed) {
             return Poll::Pending;
@@ -110,12 +110,12 @@ impl Link {
             if readable.is_err() || self.is_closed() {
                 return Poll::Ready(());
             }
-            // Unread bytes keep the socket readable, so its end wakes nobody.
+            // Unread bytes keep the socket readable, so a close causes no wake-up and must be polled for.
             pause.begin();
         }
     }
 
-    /// Change who wants the connection probed, and tell the kernel.
+    /// Applies `change` to the demand for keepalive, and updates the socket options to match.
     fn probe(&self, change: impl FnOnce(&mut Probing)) {
         let mut probing = self.probing.lock().unwrap_or_else(PoisonError::into_inner);
         let before = probing.patience;
@@ -136,12 +136,12 @@ impl Link {
             if probing.patience == before { Ok(()) } else { kernel::set_patience(&socket, probing.patience) }
         };
         if let Err(error) = tell() {
-            tracing::debug!(%error, "the kernel does not probe a connection as asked");
+            tracing::debug!(%error, "failed to set the TCP keepalive options of a connection");
         }
     }
 }
 
-/// The time until the next look. Boxed, because it is rarely needed.
+/// A delay until the next check of the socket. Boxed, because it is rarely needed.
 #[derive(Default)]
 pub struct Pause(Option<Pin<Box<Sleep>>>);
 

@@ -1,4 +1,4 @@
-//! ① ⑦ Requests and answers with their bodies, as they pass between the connection and the handlers.
+//! Defines the request, response and body types that pass between connections and handlers.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -51,16 +51,17 @@ impl http_body::Body for Incoming {
     }
 }
 
-/// What an answer carries. Nearly all are whole: those do without the box and the table of functions of axum's body.
+/// The body of a response. Most are a single buffer, which avoids the allocation and dynamic dispatch of axum's body.
 #[derive(Default)]
 pub enum Body {
     #[default]
     Empty,
     Whole(Bytes),
-    /// Large JSON. [`crate::door::activity::Open::until_sent`] turns it into a stream that unpacks it.
+    /// Large JSON. `InFlightRequest::track_response` turns it into a stream that unpacks it.
     Packed(Box<Packed>),
     Streamed(body::Body),
-    /// Only on its way to [`crate::door::activity::Open::until_sent`], which makes it a streamed one.
+    /// The body of a delegated response. `InFlightRequest::track_response` turns it into [`Self::Streamed`] before it
+    /// is sent.
     Guest(GuestBody),
 }
 

@@ -1,4 +1,5 @@
-//! Metrics: prefix `coracle_`, base units. `docs/operations/monitoring.md` has a row for each.
+//! Collects and renders a node's Prometheus metrics. Names start with `coracle_` and use base units. Every metric must
+//! be listed in the manual.
 
 mod contents;
 mod node;
@@ -36,7 +37,8 @@ struct Route {
     route: &'static str,
 }
 
-// Both are looked for with every answer. Lengths tell nearly all of them apart, and cost a third of their text.
+// Both label sets are looked up for every response. Hashing only the lengths distinguishes nearly all of them, at a
+// third of the cost of hashing the text.
 impl Hash for Answered {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_usize(self.route.len() << 24 | self.method.len() << 16 | usize::from(self.status));
@@ -49,10 +51,10 @@ impl Hash for Route {
     }
 }
 
-/// Told apart by one label.
+/// A family of gauges with a single label.
 type Gauges = Family<[(&'static str, &'static str); 1], Gauge>;
 
-/// What this node's edge counts.
+/// The metrics that the HTTP layer records. All others are read from the node on each scrape.
 pub struct Metrics {
     registry: Registry,
     census: Census,
@@ -75,15 +77,15 @@ impl Default for Metrics {
     fn default() -> Self {
         let mut registry = Registry::with_prefix("coracle");
         let requests = Family::default();
-        registry.register("http_requests", "Requests answered", requests.clone());
+        registry.register("http_requests", "Responses sent on the client port", requests.clone());
         let buckets: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_25, 2.0, 16));
         let durations = Family::new_with_constructor(buckets);
-        let help = "Time to the head of the answer, or until the request is parked";
+        let help = "Time until the response headers are ready or the request starts to wait";
         registry.register_with_unit("http_request_duration", help, Unit::Seconds, durations.clone());
         let waits = Histogram::new(exponential_buckets(0.01, 4.0, 9));
         registry.register_with_unit(
             "http_wait",
-            "Time for which requests were parked",
+            "Time that requests spent waiting, for example for a lock",
             Unit::Seconds,
             waits.clone(),
         );
@@ -93,22 +95,25 @@ impl Default for Metrics {
             counter
         };
         let frames = counter("stream_writes", "Writes of one or more frames to watch streams");
-        let events = counter("events", "Events and messages of topics sent to streams");
-        let lagged = counter("lagged", "Watch streams closed because their reader was too slow");
+        let events = counter("events", "Events and topic messages sent to streams");
+        let lagged = counter("lagged", "Watch streams closed because the client read too slowly");
         let connections = counter("connections", "Client connections accepted");
-        let connections_refused = counter("connections_refused", "Client connections beyond the bound");
-        let handshake_failures = counter("tls_handshake_failures", "TLS handshakes with clients that failed");
+        let connections_refused =
+            counter("connections_refused", "Client connections rejected at the connection limit");
+        let handshake_failures = counter("tls_handshake_failures", "Failed TLS handshakes with clients");
         let mut dates = |name: &str, help: &str| {
             let dates = Gauges::default();
             registry.register_with_unit(name, help, Unit::Seconds, dates.clone());
             dates
         };
-        let expiries = dates("certificate_expiry_timestamp", "When the certificate of a setting expires");
-        let revocations = dates("crl_next_update_timestamp", "When a revocation list is to be replaced");
+        let expiries =
+            dates("certificate_expiry_timestamp", "Expiry time of the certificate loaded for a setting");
+        let revocations =
+            dates("crl_next_update_timestamp", "Next-update time of a certificate revocation list");
         let credentials_read =
-            dates("credentials_read_timestamp", "When the credentials in use at a port were read");
+            dates("credentials_read_timestamp", "Time when the credentials in use on a port were loaded");
         let credentials_refused = Gauges::default();
-        let help = "Whether the files of a port cannot be used, so that older ones stay in use";
+        let help = "Whether a port's newer credential files failed to load, so that the old ones stay in use";
         registry.register("credentials_refused", help, credentials_refused.clone());
         Self {
             registry,
@@ -165,13 +170,13 @@ impl Metrics {
         self.frames.inc_by(writes);
     }
 
-    /// What was counted here, and what the node knows of itself now, in `OpenMetrics`.
+    /// Renders the recorded metrics and the node's current state in the `OpenMetrics` format.
     pub async fn render(&self, edge: &Edge, sight: &Sight) -> String {
         let locks = self.census.locks(edge).await;
         let queues = self.census.queues(edge, health::figures(edge).now).await;
         let subscriptions = self.census.subscriptions(edge, health::figures(edge).now).await;
         let disk = health::disk(edge).await;
-        // After all that waits, so that they are of one moment.
+        // Read these after the last await, so that they describe the same moment.
         let (status, figures) = (cluster::status(edge), health::figures(edge));
         let mut page = Page(String::with_capacity(32 * 1024));
         node::consensus(&mut page, &status, &figures);
@@ -187,7 +192,7 @@ impl Metrics {
         process::backups(&mut page, edge);
         // Ends with the `# EOF` of the exposition format.
         if let Err(error) = encode(&mut page.0, &self.registry) {
-            tracing::error!(%error, "metrics could not be written");
+            tracing::error!(%error, "failed to encode metrics");
         }
         page.0
     }

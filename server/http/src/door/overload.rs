@@ -1,4 +1,5 @@
-//! ⑦ The refusal of a request at overload: its text made once, because it is asked for when there is too much to do.
+//! Builds the `overloaded` response. Its body is serialized in advance, because it is needed when the node has no time
+//! to spare.
 
 use coracle_api::{Code, PROBLEM_JSON, Problem, TraceParent};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -9,14 +10,14 @@ use crate::say::json;
 use crate::say::problem::retry_after;
 use crate::say::respond::{self, REVISION};
 
-/// A problem up to the id of its request, from there to the revision, and after it.
+/// A response template: its headers, and the body split at the request ID and at the revision.
 pub struct Overload([Vec<u8>; 3], HeaderMap);
 
 impl Overload {
-    /// For a node that works on at most `max` requests at once.
+    /// Builds the template for a node that processes at most `max` requests at once.
     pub fn new(max: usize) -> Self {
         let (id, revision) = ("{id}", u64::MAX);
-        let detail = format!("too many requests at once max={max}");
+        let detail = format!("too many concurrent requests; retry later max={max}");
         let mut problem = Problem::new(Code::Overloaded, detail).with("max", max).at_revision(revision);
         problem.instance = Some(format!("/requests/{id}"));
         let text = serde_json::to_string(&problem).unwrap_or_default();
@@ -30,7 +31,7 @@ impl Overload {
         Self([head.into(), between.into(), tail.into()], headers)
     }
 
-    /// The answer to one request.
+    /// Fills in the template for one request.
     pub fn answer(&self, id: &RequestId, revision: u64, trace: Option<TraceParent>) -> Response {
         let Self([head, between, tail], headers) = self;
         let mut body = Vec::with_capacity(head.len() + between.len() + tail.len() + 64);
@@ -63,8 +64,9 @@ mod tests {
         assert_eq!(response.headers()[header::RETRY_AFTER], "1");
         assert_eq!(response.headers()[header::CONTENT_TYPE], PROBLEM_JSON);
         assert_eq!(response.headers()[REVISION], "41");
-        let Body::Whole(body) = response.into_body() else { panic!("a body that is whole") };
-        let expected = Problem::new(Code::Overloaded, "too many requests at once max=7").with("max", 7);
+        let Body::Whole(body) = response.into_body() else { panic!("the body is not a single buffer") };
+        let expected =
+            Problem::new(Code::Overloaded, "too many concurrent requests; retry later max=7").with("max", 7);
         let mut expected = expected.at_revision(41).with("traceparent", trace);
         expected.instance = Some(format!("/requests/{id}"));
         assert_eq!(std::str::from_utf8(&body).unwrap(), serde_json::to_string(&expected).unwrap());

@@ -1,7 +1,7 @@
-//! ⑦ Last words on a connection, and a close that lets them arrive.
+//! Writes a final error to a connection, and closes connections so that the last response reaches the client.
 //!
-//! A socket that is closed while its client still sends is reset, and a client that reads only after it has sent
-//! everything (Python's) sees a broken pipe in place of the answer: RFC 9112 9.6.
+//! Closing a socket while the client is still sending resets it. A client that reads only after it has sent everything,
+//! such as Python's, then sees a broken pipe instead of the response (RFC 9112, section 9.6).
 
 use std::future::poll_fn;
 use std::io::ErrorKind;
@@ -18,12 +18,12 @@ use tokio::time::{Instant, timeout};
 use crate::door::event_source::EVENT_STREAM;
 use crate::say::problem::retry_after;
 
-/// An HTTP/1 client that is silent for so long has sent everything.
+/// An HTTP/1 client that is silent for this long is assumed to have finished sending.
 pub const SILENCE: Duration = Duration::from_secs(2);
-/// A connection too many has so long to say what it wants.
+/// How long a connection beyond the limit is given to send its request before it is rejected.
 const HEARING: Duration = Duration::from_millis(100);
 
-/// A whole answer in HTTP/1.1 that ends its connection.
+/// Formats a problem as a complete HTTP/1.1 response with `Connection: close`.
 pub fn words(problem: &Problem) -> String {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::BAD_REQUEST);
     let body = serde_json::to_string(problem).unwrap_or_default();
@@ -36,8 +36,8 @@ pub fn words(problem: &Problem) -> String {
     )
 }
 
-/// Closes the sending side and discards what arrives, until the client closes, is silent for `silence`, or about `within`
-/// has passed.
+/// Closes the sending side and discards what arrives, until the client closes, is silent for `silence`, or about
+/// `within` has passed.
 pub async fn linger(tcp: &TcpStream, silence: Duration, within: Duration) {
     let _ = SockRef::from(tcp).shutdown(Shutdown::Write);
     let end = Instant::now() + within;
@@ -52,7 +52,8 @@ pub async fn linger(tcp: &TcpStream, silence: Duration, within: Duration) {
     }
 }
 
-/// End a plain connection that is one too many. Only a few at once are waited for, because each takes a descriptor.
+/// Rejects a plain connection that exceeds the connection limit. At most 8 such connections are given time to send
+/// their request, because each uses a file descriptor.
 pub fn turn_away(tcp: TcpStream) {
     static PLACES: Semaphore = Semaphore::const_new(8);
     let Ok(place) = PLACES.try_acquire() else { return say_full(&tcp) };
@@ -66,9 +67,9 @@ pub fn turn_away(tcp: TcpStream) {
 fn say_full(tcp: &TcpStream) {
     let mut head = [0; 4096];
     let count = tcp.try_read(&mut head).unwrap_or(0);
-    // An `EventSource` comes back after a cut, and never after a 503.
+    // An `EventSource` reconnects after a closed connection but never after a 503, so it gets no response.
     if !head.starts_with(b"GET ") || !String::from_utf8_lossy(&head[..count]).contains(EVENT_STREAM) {
-        // The buffer of a new connection has room for it.
+        // The send buffer of a new connection has room for the whole response.
         let _ =
             tcp.try_write(words(&Problem::new(Code::Overloaded, "too many connections are open")).as_bytes());
     }

@@ -1,6 +1,7 @@
-//! ① The port for probes and Prometheus: `/livez`, `/readyz`, `/health` and `/metrics` in plain HTTP, for any `Host`.
+//! Serves the port for health probes and Prometheus: `/livez`, `/readyz`, `/health` and `/metrics` over plain HTTP, for
+//! any `Host`.
 //!
-//! It shares nothing with the port for clients, neither certificates nor bounds, and is open before the node is.
+//! The port shares neither certificates nor limits with the client port, and it opens before the node has started.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -23,26 +24,26 @@ use crate::door::message::{Body, Incoming, Request, Response};
 use crate::operations::{self, TEXT, plain};
 use crate::say::problem::Answer;
 
-/// A connection has so long for its one request and the answer.
+/// Time limit for a connection's single request and its response.
 const LIFE: Duration = Duration::from_secs(30);
 
-const STARTING: &str = "loading its data, or waiting to be admitted: the log says which";
+const STARTING: &str = "the node is loading its data or waiting to join the cluster; see its log";
 
-/// The open port. It closes when this is dropped.
+/// A handle to the open port, which closes on drop.
 pub struct Probes {
     node: Arc<OnceLock<Edge>>,
     _accepting: AbortOnDropHandle<()>,
 }
 
 impl Probes {
-    /// Begin to answer: alive, and not ready.
+    /// Starts serving. Until [`Self::attach`] is called, the node is reported as alive but not ready.
     #[must_use]
     pub fn listen(listener: TcpListener) -> Self {
         let node = Arc::new(OnceLock::new());
         Self { _accepting: AbortOnDropHandle::new(tokio::spawn(accept(listener, node.clone()))), node }
     }
 
-    /// From now on the answers are those of this node.
+    /// Reports the health and metrics of this node from now on.
     pub fn show(&self, edge: Edge) {
         self.node.get_or_init(|| edge);
     }
@@ -54,16 +55,16 @@ async fn accept(listener: TcpListener, node: Arc<OnceLock<Edge>>) {
         match listener.accept().await {
             Ok((tcp, _)) => {
                 open.retain(|connection| !connection.is_finished());
-                // The oldest goes: connections that say nothing must not make a sound node look dead.
+                // Evict the oldest connection, so that silent connections cannot make a healthy node look dead.
                 if open.len() == PROBES {
                     open.pop_front();
                 }
                 open.push_back(AbortOnDropHandle::new(tokio::spawn(serve(tcp, node.clone()))));
-                // It has its turn, and one that goes frees its descriptor, before the next is taken.
+                // Let the new connection run, and an evicted one free its descriptor, before accepting the next.
                 tokio::task::yield_now().await;
             }
             Err(error) => {
-                tracing::warn!(%error, "a connection for metrics could not be accepted");
+                tracing::warn!(%error, "failed to accept a connection on the metrics port");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
@@ -85,7 +86,7 @@ async fn serve(tcp: TcpStream, node: Arc<OnceLock<Edge>>) {
     server.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES).header_read_timeout(None);
     let connection = server.serve_connection(TokioIo::new(tcp), service);
     if let Ok(Err(error)) = tokio::time::timeout(LIFE, connection).await {
-        tracing::debug!(%error, "a connection for metrics ended");
+        tracing::debug!(%error, "connection on the metrics port ended with an error");
     }
 }
 
@@ -134,7 +135,8 @@ async fn etcd_check(edge: &Edge, request: Request) -> Response {
 }
 
 fn only_reads() -> Response {
-    let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD\n".to_owned());
+    let mut response =
+        plain(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD are allowed\n".to_owned());
     response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
     response
 }

@@ -1,6 +1,7 @@
-//! ⑦ A request as spans: one by the conventions of OpenTelemetry for HTTP or gRPC servers, and below it where its time went.
+//! Exports a request as spans: one server span that follows the OpenTelemetry conventions for HTTP or gRPC, with a
+//! child span for each stage.
 //!
-//! Nothing that a caller chose is in them but its trace context: no path, no name, no value.
+//! Spans contain no client-chosen data, such as paths, names or values, except for the trace context.
 
 use std::num::{NonZeroU64, NonZeroU128};
 use std::sync::Arc;
@@ -17,11 +18,11 @@ use crate::door::account::Account;
 use crate::door::edge::Edge;
 use crate::door::message::Request;
 
-/// What machines ask all day. It begins no trace.
+/// Paths that monitoring systems poll. Requests for them never start a trace.
 const PROBES: [&str; 4] = ["livez", "readyz", "health", "metrics"];
 const METHODS: [&str; 9] = ["GET", "PUT", "POST", "DELETE", "HEAD", "OPTIONS", "PATCH", "CONNECT", "TRACE"];
 
-/// The span of a request that is not answered yet.
+/// The span of a request that is still in progress.
 pub struct Recording {
     queue: Arc<Queue>,
     own: TraceParent,
@@ -33,7 +34,8 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// `None` if it is not recorded. A caller that has a trace has decided that; the others are drawn.
+    /// Returns `None` if the request is not sampled. A client's `traceparent` decides that; other requests are sampled
+    /// at random.
     pub fn begin(edge: &Edge, request: &Request, peer: &Peer, callers: Option<TraceParent>) -> Option<Self> {
         edge.config.otlp.as_ref()?;
         let (trace_id, flags) = match callers {
@@ -43,7 +45,7 @@ impl Recording {
             }
             _ => return None,
         };
-        // What is no text is no member.
+        // Replace a line that is not text with an invalid list member.
         let lines =
             request.headers().get_all("tracestate").into_iter().map(|line| line.to_str().unwrap_or("?"));
         Some(Self {
@@ -61,7 +63,7 @@ impl Recording {
         })
     }
 
-    /// With this span as the parent.
+    /// Returns the trace context that has this span as its parent.
     pub fn own(&self) -> TraceParent {
         self.own
     }
@@ -139,7 +141,8 @@ fn span_id() -> [u8; 8] {
     rand::random::<NonZeroU64>().get().to_be_bytes()
 }
 
-/// Behind this, the attribute for the time in a stage has the name of its spans.
+/// Prefix of the attributes that give the total time in a stage. The rest of such a name is also the name of the
+/// stage's spans.
 const SUM: &str = "coracle.seconds.";
 
 fn sum_of(stage: Stage) -> &'static str {

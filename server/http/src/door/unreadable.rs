@@ -1,27 +1,27 @@
-//! ① Why the head of a request could not be read. hyper refuses it with a status and no word.
+//! Explains why a request head could not be parsed. hyper rejects such a request with only a status code.
 
 use coracle_api::{Code, Problem};
 use http::uri::PathAndQuery;
 
 use crate::door::accept::HEAD_BYTES;
 
-/// Headers that hyper takes. To set another number would cost each request an allocation.
+/// hyper's default limit on the number of headers. Changing it would cost an allocation per request.
 const HEADERS: usize = 100;
 
-/// The problem for hyper's `status`; `head` is what came since the last answer.
+/// Builds the problem for hyper's `status`. `head` holds the bytes received since the last response.
 pub fn problem(status: u16, head: &[u8]) -> Problem {
     let mut lines = head.trim_ascii_start().split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
     let first = lines.next().unwrap_or_default();
     let headers = lines.take_while(|line| !line.is_empty()).count();
     let over = |limit: &str, max: usize| {
-        let detail = format!("the head of the request is over a limit limit={limit} max={max}");
+        let detail = format!("the request head exceeds a limit limit={limit} max={max}");
         Problem::new(Code::TooLarge, detail).with("limit", limit).with("max", max)
     };
     let mut problem = match status {
         431 if headers > HEADERS => over("headers", HEADERS),
         414 | 431 => over("head_bytes", HEAD_BYTES),
         _ => {
-            let general = || "the head of the request is not HTTP as it is taken here".to_owned();
+            let general = || "malformed HTTP request line or headers".to_owned();
             Problem::new(Code::InvalidArgument, unescaped(first).unwrap_or_else(general))
         }
     };
@@ -29,7 +29,7 @@ pub fn problem(status: u16, head: &[u8]) -> Problem {
     problem
 }
 
-/// The first character of a request line's URL that has to be escaped, in words.
+/// Returns an error message about the first character in the request line's URL that must be escaped, if there is one.
 fn unescaped(line: &[u8]) -> Option<String> {
     let start = line.iter().position(|byte| *byte == b' ')? + 1;
     let url = line.get(start..line.windows(6).rposition(|it| it == b" HTTP/")?)?;
@@ -46,5 +46,5 @@ fn unescaped(line: &[u8]) -> Option<String> {
         0x80.. => format!("the byte {byte:#04x}, which is not UTF-8"),
         _ => "a control character".to_owned(),
     };
-    Some(format!("write %{byte:02X} in a URL in place of {name}"))
+    Some(format!("the URL contains {name}; escape it as %{byte:02X}"))
 }

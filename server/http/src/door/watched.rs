@@ -1,4 +1,4 @@
-//! ① ⑦ The bytes of a connection, as hyper reads and writes them.
+//! Wraps a connection's socket for hyper and h2, in order to observe and adjust the bytes that pass through it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,18 +13,19 @@ use crate::door::http2::Turn;
 use crate::door::link::Link;
 use crate::door::{parting, unreadable};
 
-/// The stream below, with an eye on what moves.
+/// A socket that reports its reads and writes to [`ConnectionActivity`]. On HTTP/1 it replaces hyper's empty error
+/// responses with problems. On HTTP/2 it rewrites invalid authorities and coalesces writes.
 pub struct Watched {
     link: Arc<Link>,
     activity: Arc<Activity>,
-    /// What is written in place of hyper's own bare refusal of a head it could not read, and how far it has got.
+    /// The response that replaces hyper's empty one for a malformed head, and how many of its bytes have been written.
     instead: Option<(Vec<u8>, usize)>,
-    /// These two only with HTTP/2.
+    /// This field and the next are set only for HTTP/2.
     mender: Option<Box<Mender>>,
     turn: Option<Arc<Turn>>,
 }
 
-/// The status where hyper refuses a head with an empty body; `None` for everything else it writes.
+/// Returns the status if `written` is hyper's empty error response to a malformed head, and `None` otherwise.
 fn refusal(written: &[u8]) -> Option<u16> {
     if written.len() > 256 || !written.starts_with(b"HTTP/1.1 4") || !written.ends_with(b"\r\n\r\n") {
         return None;
@@ -61,14 +62,14 @@ impl Watched {
         turn.cork.poll_send(context, &self.link, &self.activity)
     }
 
-    /// Write the substitute for `written`, if there is one; `None` to write it as it is.
+    /// Writes the replacement for `written`, if it needs one. Returns `None` if it should be written unchanged.
     fn substitute(
         &mut self,
         context: &mut Context<'_>,
         written: &[u8],
     ) -> Option<Poll<std::io::Result<usize>>> {
         if self.instead.is_none() {
-            // Only between requests: while one is answered the bytes are ours.
+            // hyper writes its own errors only between requests. During a request, the bytes come from a handler.
             if self.activity.answering() || !written.starts_with(b"HTTP/1.1 4") {
                 return None;
             }

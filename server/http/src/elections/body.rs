@@ -1,4 +1,4 @@
-//! ⑦ Elections as JSON, and what a leader says as it said it.
+//! Serializes elections as JSON, and a leader's value as a raw body.
 
 use coracle_api::{self as api, Granted, HoldFrame, Span};
 use coracle_app::Done;
@@ -47,12 +47,12 @@ pub fn election(name: &str, line: Shown) -> api::Election {
     }
 }
 
-/// The session whose time is told with an election.
+/// Returns the leader's session, whose `valid_for` must be filled in.
 pub fn leading(election: &mut api::Election) -> Vec<Session<'_>> {
     election.leader.iter_mut().map(|leader| (leader.session, &mut leader.valid_for)).collect()
 }
 
-/// What a leader says, and nothing a browser could be talked into running.
+/// Returns the leader's value as a raw body, with headers that stop a browser from running it.
 pub fn bare(done: &Done<(Candidacy, Revision)>) -> Response {
     let (Candidacy { value, content_type, .. }, at) = &done.outcome;
     let mut response = respond::json_bytes(StatusCode::OK, done.revision, value.as_bytes().to_vec());
@@ -65,7 +65,7 @@ pub fn bare(done: &Done<(Candidacy, Revision)>) -> Response {
     response
 }
 
-/// What an event of a leader tells beside its name: who, and what it says. The JSON object is still open.
+/// Appends the leader's owner, priority and value to an event's JSON object, which must still be open.
 pub fn tell(out: &mut Vec<u8>, event: &Event) {
     if let Some(Some(led)) = election::led(event) {
         let Leader { owner, candidacy, .. } = led;

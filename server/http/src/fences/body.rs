@@ -1,11 +1,11 @@
-//! ⑦ Fences as JSON.
+//! Serializes fences and the results of checking a token.
 
 use coracle_api as api;
 use coracle_app::Done;
 use coracle_app::fence::Passed;
 use coracle_recipes::fence::Fence;
 
-/// 0 stands for what was never checked.
+/// A resource that was never checked has token 0 and revision 0.
 pub fn fence(name: &str, fence: Option<Fence>) -> api::Fence {
     let (token, revision) = fence.map_or((0, 0), |fence| (fence.token.0, fence.revision.0));
     api::Fence { name: name.to_owned(), token, mod_revision: revision }

@@ -1,4 +1,4 @@
-//! ① ⑦ Claims: what all of them may ask for, and how they are answered. The same for every kind of line.
+//! Parses the parameters that all claims share, makes the claim, and builds the response.
 
 use coracle_api::{self as api, Span};
 use coracle_app::claim::{Claim, Claimed, Patience, Renewed, Standing};
@@ -16,21 +16,21 @@ use crate::say::frame::Frames;
 use crate::say::problem::{Answer, bad_query};
 use crate::say::{respond, wire};
 
-/// What HTTP answers to a kind of claim.
+/// Builds the HTTP responses for one kind of claim.
 pub trait Said: Claim {
-    /// The answer with the grant, from a state at a revision.
+    /// Builds the response for a claim that was granted, as of `revision`.
     fn granted(revision: Revision, grant: &Self::Grant, valid_for: Span) -> Response;
 
-    /// The frame of a stream whose claim was granted.
+    /// Writes the stream frame for a claim that was granted.
     fn acquired(frames: &mut Frames, grant: &Self::Grant, valid_for: Span);
 
-    /// The 202: the place is kept.
+    /// Builds the 202 response for a claim that keeps its position in the wait queue.
     fn kept(_: &App, revision: Revision, _: &Self::Place, standing: Standing, valid_for: Span) -> Response {
         respond::json(StatusCode::ACCEPTED, revision, &waiting(standing, valid_for))
     }
 }
 
-/// A place that is kept, as JSON.
+/// Converts a position in the wait queue to its JSON representation.
 fn waiting(standing: Standing, valid_for: Span) -> api::Waiting {
     let Standing { session, position, blockers, closed_until } = standing;
     let blockers = blockers.iter().map(wire::blocker).collect();
@@ -38,54 +38,57 @@ fn waiting(standing: Standing, valid_for: Span) -> api::Waiting {
     api::Waiting { session: wire::session(session), position, valid_for, blockers, closed_until }
 }
 
-/// What every claim may ask for.
+/// The parameters that every claim accepts.
 pub struct Asked {
     patience: Patience,
     hold: Option<Hold>,
 }
 
 impl Asked {
-    /// The parameters `wait`, `keep`, `session`, `ttl`, `hold`, `on_disconnect`: one of `session`, `ttl` and `hold=true`
-    /// is required.
+    /// Parses `wait`, `keep`, `session`, `ttl`, `hold` and `on_disconnect`. One of `session`, `ttl` and `hold=true` is
+    /// required.
     ///
     /// # Errors
-    /// Those of the parameters.
+    /// Fails if a parameter is invalid, missing, or conflicts with another.
     pub fn of(call: &mut Call) -> Answer<Self> {
         let Self { patience, .. } = Self::without_session(call)?;
         let Some(Ephemeral { attach, private, hold }) = ephemeral(call)? else {
             return Err(bad_query("session", "one of session, ttl and hold=true is required"));
         };
         if patience.keep && hold.is_some() {
-            return Err(bad_query("keep", "not together with hold: the connection keeps the place"));
+            return Err(bad_query(
+                "keep",
+                "cannot be combined with hold, because the connection keeps the position in the wait queue",
+            ));
         }
         Ok(Self { patience: Patience { attach, private, ..patience }, hold })
     }
 
-    /// Only `wait` and `keep`, for a claim that lives without a session.
+    /// Parses only `wait` and `keep`, for a claim without a session.
     ///
     /// # Errors
-    /// Those of the parameters.
+    /// Fails if a parameter is invalid.
     pub fn without_session(call: &mut Call) -> Answer<Self> {
         let (wait, keep) = (call.wait()?, call.query.flag("keep")?.unwrap_or(false));
         Ok(Self { patience: Patience { attach: Attach::None, private: None, wait, keep }, hold: None })
     }
 
-    /// What the claim lives with.
+    /// Returns the session that the claim is attached to.
     pub fn attach(&self) -> Attach {
         self.patience.attach.clone()
     }
 
-    /// Whether the claim shall join the line if it is not granted at once.
+    /// Whether the claim joins the wait queue if it is not granted immediately.
     pub fn waits(&self) -> bool {
         let Patience { keep, wait, .. } = self.patience;
         keep || wait.map_or(self.hold.is_some(), |wait| !wait.is_zero())
     }
 }
 
-/// Make a claim, and answer it when that can be done.
+/// Makes a claim. The response is immediate, deferred until the wait ends, or a stream with `hold=true`.
 ///
 /// # Errors
-/// The problem of a claim that is not granted, and all that can go wrong.
+/// Fails if a parameter is invalid, the claim is not granted, or the write fails.
 pub async fn answer<C: Said>(mut call: Call, asked: Asked, body: &[u8], claim: C) -> Answer {
     let Asked { patience, hold } = asked;
     let name = call.claim(patience.private.is_none())?;
@@ -112,13 +115,13 @@ pub async fn answer<C: Said>(mut call: Call, asked: Asked, body: &[u8], claim: C
     }))
 }
 
-/// Which claim is meant: the name in the path, `session=` and, if the caller knows it, `token=`.
+/// Parses what identifies an existing claim: the name in the path, `session=` and the optional `token=`.
 pub fn named(call: &mut Call) -> Answer<(Box<str>, SessionId, Option<Revision>)> {
     let (name, session) = (call.name(NAME)?.into(), call.session("session")?);
     Ok((name, session, call.query.number("token", 1..=u64::MAX)?.map(Revision)))
 }
 
-/// `owner=`, for people.
+/// Parses `owner=`, a human-readable name for the client.
 pub fn owner(call: &mut Call) -> Answer<Box<str>> {
     let owner = call.query.text("owner")?.unwrap_or_default();
     if !owner.is_empty() {
@@ -127,12 +130,12 @@ pub fn owner(call: &mut Call) -> Answer<Box<str>> {
     Ok(owner.into())
 }
 
-/// `note=`: what the claim says of itself to those who read the line.
+/// Parses `note=`, a description that is visible to clients that inspect the object.
 pub fn note(call: &mut Call) -> Answer<Box<str>> {
     short(call, "note")
 }
 
-/// `reason=`, for those whose claims are broken.
+/// Parses `reason=`, which is reported to the clients whose claims are broken.
 pub fn reason(call: &mut Call) -> Answer<Box<str>> {
     short(call, "reason")
 }
@@ -140,12 +143,12 @@ pub fn reason(call: &mut Call) -> Answer<Box<str>> {
 fn short(call: &mut Call, name: &'static str) -> Answer<Box<str>> {
     let text = call.query.text(name)?.unwrap_or_default();
     if text.len() > limits::NAME_BYTES {
-        return Err(bad_query(name, format!("at most {} bytes", limits::NAME_BYTES)));
+        return Err(bad_query(name, format!("must be at most {} bytes", limits::NAME_BYTES)));
     }
     Ok(text.into())
 }
 
-/// The answer with a hold whose session is good for so long.
+/// Builds the response that gives a hold's fencing token and how long its session remains valid.
 pub fn renewed(done: &Done<Renewed>) -> Response {
     let Renewed { token, valid_for } = done.outcome;
     let body = api::Renewed { valid_for, token: token.0 };

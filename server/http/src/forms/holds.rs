@@ -1,4 +1,5 @@
-//! ⑦ `hold=true`: what lives as long as its connection, as frames. The same on every family.
+//! Implements `hold=true` for all resource types: a stream of frames that keeps a session alive while the connection is
+//! open.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -18,14 +19,14 @@ use crate::say::frame::{self, Frames};
 use crate::say::problem::{Answer, Refused, bad_query};
 use crate::say::wire;
 
-/// A stream that shall begin once its claim is made: its place and its form are settled before anything is proposed.
+/// A hold stream that starts once its claim is made. Its stream slot and format are fixed before anything is proposed.
 pub struct Opening {
     pub hold: Hold,
     pub reader: Reader,
     pub place: Admitted,
 }
 
-/// Who reads the stream, and in which form.
+/// The client that reads a hold stream, and the format that it requested.
 pub struct Reader {
     sse: bool,
     link: Weak<Link>,
@@ -33,7 +34,7 @@ pub struct Reader {
     idle_timeout: Duration,
 }
 
-/// Settle what can be settled before the claim.
+/// Parses the format and reserves a stream slot, so that neither can fail after the claim is made.
 pub fn opening(call: &mut Call, hold: Hold) -> Answer<Opening> {
     let format = call.format(&[("ndjson", Format::Ndjson), ("sse", Format::Sse)])?;
     let idle_timeout = call.edge.config.idle_timeout.as_duration();
@@ -47,19 +48,22 @@ pub fn opening(call: &mut Call, hold: Hold) -> Answer<Opening> {
     Ok(Opening { hold, reader, place: call.edge.open_stream()? })
 }
 
-/// The same for a stream of deliveries.
+/// Like [`prepare`], for a stream of message deliveries. Returns `None` without a `hold`.
 pub fn deliveries(call: &mut Call, hold: Option<Hold>, raw: bool, acks: bool) -> Answer<Option<Opening>> {
     let Some(hold) = hold else { return Ok(None) };
     if raw {
-        return Err(bad_query("format", "a stream is not raw"));
+        return Err(bad_query("format", "raw cannot be combined with hold"));
     }
     if acks {
-        return Err(bad_query("acks", "not together with hold: acknowledge by requests of their own"));
+        return Err(bad_query(
+            "acks",
+            "cannot be combined with hold; acknowledge messages in separate requests",
+        ));
     }
     opening(call, hold).map(Some)
 }
 
-/// The stream as an answer; `own` writes what only this kind of it tells.
+/// Turns a hold stream into a response. `own` writes the frames that are specific to the resource type.
 pub fn response<H: Held>(
     reader: Reader,
     revision: Revision,

@@ -1,6 +1,6 @@
-//! ① ⑦ Lists: pages that all show the revision of the first one.
+//! Paginates lists. All pages of a list show the state at the revision of the first page.
 //!
-//! A [`Many`] is read as of the revision of a view, so later pages need nothing but the history.
+//! A [`Many`] is read as of a given revision, so later pages need only the history and no server-side state.
 
 use coracle_api as api;
 use coracle_app::look::{self, Many, Slice};
@@ -16,22 +16,22 @@ use crate::say::cursor::{self, Cursor};
 use crate::say::problem::{Answer, Refused, bad_query};
 use crate::say::{json, respond};
 
-/// Items of a page, unless asked otherwise, and at most.
+/// The default and the maximum number of items in a page.
 pub const ITEMS_DEFAULT: u64 = 100;
 pub const ITEMS_MAX: u64 = 1000;
 /// A page ends with the item that takes it past this size, and its cursor leads to the rest.
 pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
 
-/// `limit`, `cursor` and `revision`: which page of which list.
+/// The page of a list that `limit`, `cursor` and `revision` select.
 pub struct Listing {
     pub limit: usize,
     cursor: Option<Cursor>,
     at: Option<Revision>,
-    /// What makes it the same list: see [`cursor::list_hash`].
+    /// Identifies the list. See [`cursor::list_hash`].
     hash: u64,
 }
 
-/// One page.
+/// One page of a list.
 pub struct Listed<T> {
     pub items: Vec<T>,
     next_cursor: Option<String>,
@@ -39,21 +39,26 @@ pub struct Listed<T> {
 }
 
 impl Listing {
-    /// The parameters of a list that is made by `parts`: its family and every filter, so that a cursor goes on with the
-    /// list it came from. A watch has a `limit` of its own: ask for that first ([`crate::forms::watch::asked`]).
+    /// Parses the pagination parameters. `parts` must include the resource type and every filter, so that a cursor
+    /// works only for the list it came from.
+    ///
+    /// A watch has its own `limit`, so call [`super::watch::parse_if_requested`] first.
     pub fn of(call: &mut Call, parts: &[&[u8]]) -> Answer<Self> {
         let limit = call.query.number("limit", 1..=ITEMS_MAX)?.unwrap_or(ITEMS_DEFAULT);
         let hash = cursor::list_hash(parts);
         let cursor = call.query.text("cursor")?.map(|text| Cursor::decode(&text, hash)).transpose()?;
         let at = call.query.number("revision", 0..=u64::MAX)?.map(Revision);
         if cursor.is_some() && at.is_some() {
-            return Err(bad_query("cursor", "not together with revision: a cursor has its revision"));
+            return Err(bad_query(
+                "cursor",
+                "cannot be combined with revision, because a cursor includes its revision",
+            ));
         }
         Ok(Self { limit: usize::try_from(limit).unwrap_or(usize::MAX), cursor, at, hash })
     }
 
-    /// Take the rest of the parameters and bring the node to where the list can be read, after the wait that is asked
-    /// for. `Some`: nothing in the selection has changed.
+    /// Parses the remaining parameters and waits until the list can be read. Returns the 304 response if a long poll
+    /// saw no change.
     pub async fn ready(&self, call: &mut Call, selection: Selection) -> Answer<Option<Response>> {
         if self.cursor.is_none() && self.at.is_none() {
             return Ok(call.ready(selection).await?.map(respond::not_modified));
@@ -63,20 +68,23 @@ impl Listing {
         call.format(&[("json", Format::Json)])?;
         call.query.done()?;
         if poll.is_some() {
-            return Err(bad_query("wait", "not together with cursor or revision: the past does not change"));
+            return Err(bad_query(
+                "wait",
+                "cannot be combined with cursor or revision, because a past revision never changes",
+            ));
         }
         self.settle(call, &selection, reading).await?;
         Ok(None)
     }
 
-    /// A later page needs only the revision of the first one.
+    /// Waits until this node can read the page. A later page needs only the revision of the first one.
     pub async fn settle(&self, call: &Call, what: &Selection, reading: Freshness) -> Answer<()> {
         let of_first =
             |cursor: &Cursor| Freshness { stale: true, max_stale: None, min_revision: Some(cursor.revision) };
         call.settle(what, self.cursor.as_ref().map_or(reading, of_first)).await
     }
 
-    /// Read the page, a slice at a time, all of one revision.
+    /// Reads the page in slices at a single revision, yielding between slices.
     pub async fn page<T: Serialize, N, S>(&self, call: &Call, many: &Many<N, S>) -> Answer<Listed<T>>
     where
         N: look::Names,
@@ -97,8 +105,9 @@ impl Listing {
         S: look::Show<T>,
     {
         let after = self.after().map(std::str::from_utf8).transpose();
-        let mut after =
-            after.map_err(|_| bad_query("cursor", "not a cursor of this list"))?.map(str::to_owned);
+        let mut after = after
+            .map_err(|_| bad_query("cursor", "the cursor does not belong to this list"))?
+            .map(str::to_owned);
         let (mut items, mut at, mut left) = (Vec::new(), self.pinned(), self.limit);
         let mut bytes = 0;
         loop {
@@ -123,7 +132,7 @@ impl Listing {
         }
     }
 
-    /// Why a page cannot be read.
+    /// Converts a history error. With a cursor, a compacted revision becomes `cursor_expired`.
     pub fn gone(&self, error: HistoryError) -> Refused {
         match error {
             HistoryError::Compacted(oldest) if self.cursor.is_some() => cursor::expired(oldest),
@@ -131,24 +140,24 @@ impl Listing {
         }
     }
 
-    /// The revision that the page is to show, if it is not the newest.
+    /// Returns the revision to read at, or `None` for the latest.
     pub fn pinned(&self) -> Option<Revision> {
         self.cursor.as_ref().map(|cursor| cursor.revision).or(self.at)
     }
 
-    /// The last name of the page before.
+    /// Returns the last name on the previous page.
     pub fn after(&self) -> Option<&[u8]> {
         self.cursor.as_ref().map(|cursor| &*cursor.last)
     }
 
-    /// The cursor of the next page behind `last`, if there is more.
+    /// Returns the cursor for the page after `last`, or `None` if there is no further page.
     pub fn next(&self, revision: Revision, last: Option<Vec<u8>>) -> Option<String> {
         last.map(|last| Cursor { revision, list: self.hash, last }.encode())
     }
 }
 
 impl<T> Listed<T> {
-    /// The same page with other items.
+    /// Replaces the page's items, keeping its cursor and revision.
     pub fn with<U>(self, items: Vec<U>) -> Listed<U> {
         let Self { next_cursor, revision, .. } = self;
         Listed { items, next_cursor, revision }

@@ -1,4 +1,4 @@
-//! ① ⑦ The objects of a recipe: read one, read all in pages, or follow them, from one description of the family.
+//! Generic handlers that read, list and watch the objects of a recipe, given a description of its resource type.
 
 use coracle_api::{SessionId as Id, Span};
 use coracle_app::Fault;
@@ -13,23 +13,23 @@ use crate::forms::watch;
 use crate::say::problem::{Answer, bad_query};
 use crate::say::respond;
 
-/// How the objects of a family are read over HTTP.
+/// Describes how to read the objects of one resource type and convert them from `T` to the JSON body `B`.
 pub struct Objects<T: 'static, B> {
     pub family: &'static Family<T>,
-    /// One of them in JSON.
+    /// Converts a named object to its JSON representation.
     pub say: fn(&str, T) -> B,
-    /// The sessions named in it: each is told with how long it is good for.
+    /// Returns the sessions in a body whose `valid_for` must be filled in.
     pub sessions: Option<fn(&mut B) -> Vec<Session<'_>>>,
 }
 
-/// A session, and the member of the answer that says how long it is good for.
+/// A session ID, and the response field that gives its remaining validity.
 pub type Session<'a> = (Id, &'a mut Option<Span>);
 
-/// Where the name of the object is in `/v1/{family}/{name}`.
+/// Index of the object's name segment in `/v1/{family}/{name}`.
 pub const NAME: usize = 2;
 
 impl<T: Send + 'static, B: Serialize + Send + 'static> Objects<T, B> {
-    /// `GET /v1/{family}/{name}`: the object, or what `absent` says of its name.
+    /// `GET /v1/{family}/{name}`: reads or watches one object. `absent` builds the error if it does not exist.
     pub async fn one(&'static self, mut call: Call, absent: impl FnOnce(&str) -> Fault) -> Answer {
         let name = call.name(NAME)?;
         let selection = self.family.selection(&name)?;
@@ -42,7 +42,7 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> Objects<T, B> {
         self.answer(&call, &name, absent).await
     }
 
-    /// The answer with one object, once this node is where it may look.
+    /// Builds the response for one object. The node must already be fresh enough for the read.
     pub async fn answer(
         &'static self,
         call: &Call,
@@ -54,7 +54,7 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> Objects<T, B> {
         let mut said = [(self.say)(name, shown)];
         self.fill_in(call, &mut said).await;
         let json = move || respond::json(StatusCode::OK, revision, &said[0]);
-        // What is much is written aside.
+        // Serialize a large object off the async runtime.
         Ok(if is_crowd { look::aside(json).await } else { json() })
     }
 
@@ -73,14 +73,14 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> Objects<T, B> {
         Ok(page.answer())
     }
 
-    /// One object or those whose names start with `prefix`, followed.
+    /// Builds the watch scope for one object, or for all objects whose names start with `prefix`.
     pub fn scope(&'static self, name: Option<String>, prefix: String) -> Answer<watch::Scope> {
         let selection = self.family.selection(name.as_deref().unwrap_or_default())?;
         let told = watch::named(name.clone(), prefix.clone());
         Ok(watch::Scope::family(selection, self.family.many(name, prefix, self.say), told))
     }
 
-    /// Fill in how long sessions are good for.
+    /// Fills in the `valid_for` of every session in the bodies.
     async fn fill_in(&self, call: &Call, said: &mut [B]) {
         let Some(sessions) = self.sessions else { return };
         let mut sessions: Vec<_> = said.iter_mut().flat_map(sessions).collect();
@@ -92,13 +92,13 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> Objects<T, B> {
     }
 }
 
-/// `prefix=`: which objects of a family to delete. All of them only with `all=true`.
+/// Parses the `prefix=` of a bulk delete. An empty prefix requires `all=true`.
 pub fn prefix_to_delete(call: &mut Call) -> Answer<String> {
     let all = call.query.flag("all")?.unwrap_or(false);
     match call.prefix()? {
         Some(prefix) if !prefix.is_empty() || all => Ok(prefix),
         None if all => Ok(String::new()),
-        Some(_) => Err(bad_query("all", "to delete all of them say all=true")),
+        Some(_) => Err(bad_query("all", "an empty prefix deletes everything; add all=true to confirm")),
         None => Err(bad_query("prefix", "required")),
     }
 }

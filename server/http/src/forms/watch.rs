@@ -1,4 +1,4 @@
-//! ① ⑦ Watches over HTTP: what is asked for, and what it is about. [`feed`] writes the stream.
+//! Parses the parameters of a watch, defines its scope, and opens it. [`feed`] writes the stream.
 
 mod feed;
 
@@ -20,31 +20,31 @@ use crate::say::{frame, json};
 
 pub const HEARTBEAT: Span = match Span::from_secs(15) {
     Some(span) => span,
-    None => panic!("fifteen seconds are a span"),
+    None => panic!("fifteen seconds is a valid duration"),
 };
 
-/// `watch=true` and what goes with it.
+/// The parameters of a `watch=true` request.
 pub struct Watching {
     begin: Begin,
     stream: Asked,
 }
 
-/// What every stream of changes may ask for.
+/// The parameters that every stream of changes accepts.
 pub struct Asked {
-    /// A `progress` frame at least so often.
+    /// The longest silence before a `progress` frame is sent.
     pub heartbeat: Duration,
-    /// Frames left to send.
+    /// The number of frames after which the stream ends.
     pub limit: Option<u64>,
     pub sse: bool,
     pub freshness: Freshness,
 }
 
-/// The parameters of a watch; `None` if the request is none.
+/// Parses the watch parameters, or returns `None` if the request is not a watch.
 pub fn asked(call: &mut Call) -> Answer<Option<Watching>> {
     if is_asked(call)? { parameters(call).map(Some) } else { Ok(None) }
 }
 
-/// Whether a stream is asked for: by `watch=true`, or by the form that is accepted.
+/// Whether the client requests a stream, with `watch=true` or with `Accept: text/event-stream`.
 pub fn is_asked(call: &mut Call) -> Answer<bool> {
     let watch = call.query.flag("watch")?;
     let accept = call.headers.get(http::header::ACCEPT);
@@ -52,27 +52,28 @@ pub fn is_asked(call: &mut Call) -> Answer<bool> {
     Ok(watch.unwrap_or(accepts_events))
 }
 
-/// Where an `EventSource` was when it lost its stream. It comes back with its first URL, so this wins over the query.
+/// Returns the position at which an `EventSource` lost its stream. It reconnects with its original URL, so this header
+/// overrides the query.
 pub fn last_event_id(call: &Call) -> Answer<Option<String>> {
     Ok(call.header(&LAST_EVENT_ID)?.filter(|id| !id.is_empty()).map(str::to_owned))
 }
 
-/// The parameters of an endpoint that always streams.
+/// Parses the watch parameters of an endpoint that always streams.
 pub fn parameters(call: &mut Call) -> Answer<Watching> {
     let seen = last_event_id(call)?;
     let is_back = seen.is_some();
     let after = seen.or(call.query.text("after")?);
     let after = after.map(|text| {
         crate::ask::query::number(text.as_bytes(), &(0..=u64::MAX))
-            .ok_or_else(|| bad_query("after", "a revision"))
+            .ok_or_else(|| bad_query("after", "must be a revision number"))
     });
     let (after, snapshot) = (after.transpose()?.map(Revision), call.query.flag("initial")?.unwrap_or(true));
-    // A browser that is refused gives up for good.
+    // A reconnecting browser gives up permanently on an error, so it gets a `gap` frame instead.
     let unsaid = if is_back { OnGap::Tell } else { OnGap::TellWithinEpoch };
     let begin = Begin {
         after,
         snapshot,
-        // A browser names what it has seen, never what it expects.
+        // `Last-Event-ID` is a revision that the browser has seen, never a future one.
         ahead: !snapshot && !is_back,
         on_gap: call
             .query
@@ -94,17 +95,17 @@ impl Asked {
     }
 }
 
-/// What a watch is about, and what is told of it.
+/// The keys that a watch covers, and how their events are serialized.
 pub struct Scope {
     keys: follow::Scope,
     told: Told,
 }
 
-/// Appends an event as JSON if it is within the scope.
+/// Appends an event as JSON if it is within the scope, and returns whether it did.
 pub type Told = Box<dyn Fn(&mut Vec<u8>, &Event) -> bool + Send + Sync>;
 
 impl Scope {
-    /// Keys and their values.
+    /// A scope of plain keys and their values.
     pub fn kv(selection: Selection) -> Self {
         let told = |out: &mut Vec<u8>, event: &Event| {
             frame::kv_event(out, event);
@@ -113,12 +114,12 @@ impl Scope {
         Self::new(selection, follow::Snapshot::Records, Box::new(told))
     }
 
-    /// Only what happens: there is nothing to show before.
+    /// A scope of events only, without an initial snapshot.
     pub fn events(selection: Selection, told: Told) -> Self {
         Self::new(selection, follow::Snapshot::Nothing, told)
     }
 
-    /// The objects of a family, however many, and however much each of them has.
+    /// A scope of the objects of one resource type, in any number and of any size.
     pub fn family<T: Serialize + Send + 'static>(
         selection: Selection,
         family: Many<impl look::Names + 'static, impl look::Show<T> + 'static>,
@@ -142,7 +143,7 @@ impl Scope {
     }
 }
 
-/// What is told of the objects of a recipe: of one, or of those whose names start with `prefix`.
+/// Returns a writer for the events of the recipe object `name`, or of all objects whose names start with `prefix`.
 pub fn named(name: Option<String>, prefix: String) -> Told {
     Box::new(move |out, event| {
         let within = coracle_recipes::describe(event)
@@ -151,12 +152,12 @@ pub fn named(name: Option<String>, prefix: String) -> Told {
     })
 }
 
-/// Open the stream; whether it may begin is decided before its first byte.
+/// Opens the watch. Any error that prevents it from starting is returned before the first byte of the stream.
 pub async fn open(call: Call, watching: Watching, scope: Scope) -> Answer {
     call.query.done()?;
     let Watching { begin, stream: asked } = watching;
     let Scope { keys, told } = scope;
-    // Frames that depend on nothing but the selection are made once for all who watch it.
+    // Frames of plain keys depend only on the selection, so all watchers can share them.
     let shares = matches!(keys.snapshot, follow::Snapshot::Records);
     let (revision, stream) = call.edge.follow(&call.plain(), keys, begin, asked.freshness).await?;
     let sse = asked.sse;

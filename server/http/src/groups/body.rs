@@ -1,4 +1,4 @@
-//! ⑦ Groups as JSON.
+//! Serializes groups, their members, and the results of joining and leaving.
 
 use coracle_api::{self as api, Span};
 use coracle_app::Done;

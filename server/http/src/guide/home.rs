@@ -1,4 +1,5 @@
-//! ⑦ The page at `/`: what this is, how it is, and where to go on. It shows this node's view and asks no other.
+//! Renders the page at `/`: the version, the cluster's status, and links. It shows this node's local view and contacts
+//! no other node.
 
 use std::fmt::Write as _;
 
@@ -14,18 +15,17 @@ use crate::say::respond;
 
 const TITLE: &str = concat!("Coracle ", env!("CARGO_PKG_VERSION"));
 const WHAT: &str = "A coordination service: keys, locks, elections, queues, topics and services over HTTP.";
-const CLOSED: &str =
-    "This cluster is closed: /docs/operations/authentication says how to tell it who you are.";
+const CLOSED: &str = "Authentication is enabled. To see the cluster's status, send credentials: see /docs/operations/authentication.";
 const LINKS: [(&str, &str); 6] = [
-    ("/docs/quickstart", "first steps and the guide"),
-    ("/docs", "the reference of every endpoint"),
-    ("/openapi.json", "the same for programs"),
-    ("/readyz?verbose", "health"),
-    ("/v1/cluster", "the cluster as JSON"),
-    ("/metrics", "metrics for Prometheus"),
+    ("/docs/quickstart", "quickstart and manual"),
+    ("/docs", "API reference"),
+    ("/openapi.json", "OpenAPI document"),
+    ("/readyz?verbose", "health checks"),
+    ("/v1/cluster", "cluster status as JSON"),
+    ("/metrics", "Prometheus metrics"),
 ];
 
-/// A member's name, what it is, and its URL.
+/// A member's name, role and client URL.
 type Row = [String; 3];
 
 /// `GET /`
@@ -50,7 +50,7 @@ fn cluster(call: &Call) -> (String, Vec<Row>) {
     let members = member::all(&call.edge);
     let leader = match members.iter().find(|it| it.leader) {
         Some(leader) => format!("The leader is {}.", printable(&leader.member.name)),
-        None => "There is no leader: /readyz says why.".to_owned(),
+        None => "There is no leader. See /readyz for the reason.".to_owned(),
     };
     let (name, revision) = (printable(&call.edge.config.name), call.edge.revision().0);
     let state = format!("This is node {name}, at revision {revision}. {leader}");
@@ -67,7 +67,7 @@ fn row(it: &MemberStatus) -> Row {
     [printable(&it.member.name), format!("{role}{down}"), printable(&it.member.client)]
 }
 
-/// Without what a terminal would obey.
+/// Replaces control characters, which a terminal would interpret.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
@@ -75,7 +75,7 @@ fn printable(text: &str) -> String {
 fn text(state: &str, open: &[String], members: &[Row]) -> String {
     let mut out = format!("{TITLE}\n{WHAT}\n{state}\n");
     for door in open {
-        let _ = writeln!(out, "\nOPEN: {door}");
+        let _ = writeln!(out, "\nWARNING: {door}");
     }
     if !members.is_empty() {
         out.push_str("\nMembers:\n");
@@ -93,10 +93,10 @@ fn text(state: &str, open: &[String], members: &[Row]) -> String {
 fn html(state: &str, open: &[String], members: &[Row]) -> String {
     let mut out = format!("<h1>{TITLE}</h1><p>{WHAT}</p><p>{}</p>", escaped(state));
     for door in open {
-        let _ = write!(out, "<p><strong>Open:</strong> {}</p>", escaped(door));
+        let _ = write!(out, "<p><strong>Warning:</strong> {}</p>", escaped(door));
     }
     out.push_str(if members.is_empty() { "<table>" } else { "<h2>Members</h2><table>" });
-    // A member's URL is no link: whoever joins may call anything its URL.
+    // A member's URL is not rendered as a link, because a joining node can advertise any string.
     for [name, role, url] in members {
         let _ = write!(out, "<tr><td>{}<td>{role}<td>{}", escaped(name), escaped(url));
     }

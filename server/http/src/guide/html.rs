@@ -1,4 +1,5 @@
-//! A page of the guide as HTML: headings can be linked to, links lead to pages that are served, and nothing else is taken over.
+//! Renders a page of the manual as HTML. Headings get anchors, links are rewritten to served pages, and raw HTML is
+//! dropped.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ pub fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-/// Give each heading the name by which links in Markdown know it.
+/// Gives each heading the anchor that Markdown links use for it.
 fn name_headings(events: &mut [Event<'_>]) {
     let mut seen = BTreeMap::new();
     for at in 0..events.len() {
@@ -41,17 +42,17 @@ fn name_headings(events: &mut [Event<'_>]) {
     }
 }
 
-/// `If-Held: who may` → `if-held-who-may`
+/// Derives an anchor from a heading: `If-Held: guarded writes` becomes `if-held-guarded-writes`.
 pub fn anchor(heading: &str) -> String {
     let kept = heading.to_lowercase();
     let kept = kept.trim().chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
     kept.map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
-/// An event as it is served. Links to what is not served (source files, pages beside the guide) become plain text.
+/// Rewrites one Markdown event. Links to files that are not served, such as source files, become plain text.
 fn lead<'a>(page: &str, event: Event<'a>, is_dead: &mut bool) -> Option<Event<'a>> {
     match event {
-        // Notes for whoever writes the page.
+        // Raw HTML in the pages holds notes for their authors.
         Event::Html(_) | Event::InlineHtml(_) => None,
         Event::Start(Tag::Link { link_type, dest_url, title, id }) => {
             let Some(to) = target(page, &dest_url) else {
@@ -65,7 +66,7 @@ fn lead<'a>(page: &str, event: Event<'a>, is_dead: &mut bool) -> Option<Event<'a
     }
 }
 
-/// Where a link of a page leads to.
+/// Resolves a link on `page` to a URL, or returns `None` if its target is not served.
 fn target(page: &str, link: &str) -> Option<String> {
     if link.starts_with('#') || link.starts_with("http://") || link.starts_with("https://") {
         return Some(link.to_owned());

@@ -1,4 +1,4 @@
-//! Searching the pages: the sections that have all the words, those with most of them first.
+//! Searches the manual for sections that contain all of the given words, ranked by their number of matches.
 
 use std::cmp::Reverse;
 use std::fmt::Write as _;
@@ -7,9 +7,9 @@ use super::html::{anchor, escaped};
 use super::{PAGES, address, framed, title};
 
 const SHOWN: usize = 40;
-/// Words that are looked for: each one costs the way through all pages.
+/// The most words used from a query. Each one costs a pass over all pages.
 const WORDS: usize = 16;
-/// Characters of a section that are shown of it.
+/// Length of a result's excerpt, in characters.
 const EXCERPT: usize = 240;
 
 struct Section {
@@ -19,12 +19,12 @@ struct Section {
     text: &'static str,
 }
 
-/// The answer to a search.
+/// Renders the results page for a query.
 pub fn page(words: &str) -> String {
     let found = search(words);
     let mut main = format!("<h1>{}</h1>", escaped(words));
     if found.is_empty() {
-        main.push_str("<p>No page has all of these words.</p>");
+        main.push_str("<p>No section contains all of these words.</p>");
     }
     for Section { page, title, heading, text } in found {
         let at = if heading == title { String::new() } else { format!("#{}", anchor(heading)) };
@@ -63,7 +63,7 @@ fn search(words: &str) -> Vec<Section> {
     found.into_iter().take(SHOWN).map(|(_, section)| section).collect()
 }
 
-/// A page, cut at its headings. In a program such a line is a comment.
+/// Splits a page at its headings. A line that starts with `#` inside a code block is not a heading.
 fn sections(page: &'static str, text: &'static str) -> Vec<Section> {
     let (mut heads, mut at, mut in_program) = (vec![0], 0, false);
     for line in text.split_inclusive('\n') {

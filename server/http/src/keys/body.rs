@@ -1,4 +1,4 @@
-//! ⑦ Keys as JSON, written by hand: see [`json`].
+//! Serializes keys, lists and histories. These are hot paths, so they use the [`json`] writers instead of serde.
 
 use coracle_api::{Instant, Span};
 use coracle_app::Done;
@@ -33,7 +33,7 @@ pub fn written(
     respond::replayed(respond::json_bytes(status, *revision, out), *replayed)
 }
 
-/// What was there before. If it is not kept any more for a retry, that is said: `null`.
+/// Appends the `previous` field. It is `null` if the key existed but its value is no longer retained for a retry.
 fn write_previous(out: &mut Vec<u8>, key: &Key, previous: Option<&Record>, was_there: bool) {
     if previous.is_none() && !was_there {
         return;
@@ -62,7 +62,7 @@ fn comma(out: &mut Vec<u8>) {
     }
 }
 
-/// A page of keys and folders, cut short if it grows too long.
+/// Builds a page of keys and folders, which ends early once it exceeds [`PAGE_BYTES`].
 pub fn listed(listing: &Listing, listed: &Listed, keys_only: bool) -> Response {
     let (mut more, revision) = (listed.more, listed.revision);
     let (mut items, mut folders, mut last) = (Vec::with_capacity(512), Vec::new(), None);
@@ -103,7 +103,7 @@ pub fn listed(listing: &Listing, listed: &Listed, keys_only: bool) -> Response {
     respond::json_bytes(StatusCode::OK, revision, out)
 }
 
-/// A list of which only the length was asked.
+/// Builds the response to `count_only=true`.
 pub fn counted(count: u64, revision: Revision) -> Response {
     let mut out = Vec::with_capacity(96);
     out.extend_from_slice(b"{\"items\":[]");
@@ -115,8 +115,8 @@ pub fn counted(count: u64, revision: Revision) -> Response {
     respond::json_bytes(StatusCode::OK, revision, out)
 }
 
-/// The versions of a key, newest last. A page that grows too long leaves its oldest versions to the next one, whose
-/// cursor `before` makes.
+/// Builds a page of a key's versions, newest last. If the page grows too large, the oldest versions are left for the
+/// next page, whose cursor `before` builds.
 pub fn history(key: &Key, history: &History, before: impl FnOnce(Revision) -> String) -> Response {
     let (mut items, mut bytes, mut oldest, mut more) = (Vec::new(), 0, None, history.more);
     for version in &history.versions {

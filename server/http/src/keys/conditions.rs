@@ -1,4 +1,4 @@
-//! ① `If-Match` and `If-None-Match`: by the revisions of a key, which are its entity tags.
+//! Parses `If-Match` and `If-None-Match`. A key's entity tag is its modification revision.
 
 use coracle_app::refusal;
 use coracle_store::command::Precondition;
@@ -9,14 +9,14 @@ use crate::ask::call::{Call, utf8};
 use crate::ask::query;
 use crate::say::problem::{Answer, Refused, bad_query};
 
-/// Entity tags: any, or a list of revisions.
+/// The value of a conditional header: `*`, or a list of revisions.
 pub enum Tags {
     Any,
     List(Vec<u64>),
 }
 
 impl Tags {
-    /// Those of a read.
+    /// Parses the entity tags of a read from the parameter `name` or from `header`.
     pub fn of(call: &mut Call, name: &'static str, header: &HeaderName) -> Answer<Option<Self>> {
         asked(call, name, header)?.map(|text| tags(name, &text)).transpose()
     }
@@ -32,7 +32,7 @@ impl Tags {
 /// A revision that no key ever has.
 const FOREIGN: u64 = u64::MAX;
 
-/// The parameter, or all lines of the header.
+/// Returns the query parameter, or all lines of the header joined with commas.
 fn asked(call: &mut Call, name: &'static str, header: &HeaderName) -> Answer<Option<String>> {
     let Some(mut text) = call.twin(name, header)? else { return Ok(None) };
     for line in call.headers.get_all(header).iter().skip(1) {
@@ -55,7 +55,7 @@ fn tags(name: &str, text: &str) -> Answer<Tags> {
         is_in_quotes ^= it == '"';
         it == ',' && !is_in_quotes
     });
-    let invalid = || bad_query(name, "a revision, quoted or not, or *");
+    let invalid = || bad_query(name, "must be a revision, with or without quotes, or *");
     let mut elements = elements.map(str::trim).filter(|tag| !tag.is_empty()).peekable();
     elements.peek().ok_or_else(invalid)?;
     let mut revisions = Vec::new();
@@ -71,31 +71,31 @@ fn tags(name: &str, text: &str) -> Answer<Tags> {
     Ok(Tags::List(revisions))
 }
 
-/// What `If-Match` and `If-None-Match` ask of a write.
+/// Parses `If-Match` and `If-None-Match` into the precondition of a write.
 pub fn precondition(call: &mut Call) -> Answer<Precondition> {
     let if_match = asked(call, "if_match", &header::IF_MATCH)?;
     let if_none_match = asked(call, "if_none_match", &header::IF_NONE_MATCH)?;
     match (if_match, if_none_match) {
         (None, None) => Ok(Precondition::None),
-        (Some(_), Some(_)) => Err(bad_query("if_match", "not together with if_none_match")),
+        (Some(_), Some(_)) => Err(bad_query("if_match", "cannot be combined with if_none_match")),
         (Some(text), None) => match tags("if_match", &text)? {
             Tags::Any => Ok(Precondition::Present),
             Tags::List(list) => match list.as_slice() {
                 [] => Ok(Precondition::Matches(Revision(FOREIGN))),
                 [0] => Ok(Precondition::Absent),
                 [revision] => Ok(Precondition::Matches(Revision(*revision))),
-                _ => Err(bad_query("if_match", "one revision on writes")),
+                _ => Err(bad_query("if_match", "must be a single revision on writes")),
             },
         },
         (None, Some(text)) => match tags("if_none_match", &text) {
             Ok(Tags::Any) => Ok(Precondition::Absent),
             Ok(Tags::List(list)) if list.is_empty() => Ok(Precondition::None),
-            _ => Err(bad_query("if_none_match", "only * on writes")),
+            _ => Err(bad_query("if_none_match", "must be * on writes")),
         },
     }
 }
 
-/// A read that was to have another revision: the same problem as of a write.
+/// Builds the error for a read whose `If-Match` failed. It is the same error as for a write.
 pub fn another_revision(key: &Key, record: &Record, revision: Revision) -> Refused {
     refusal::refused(&Refusal::RevisionMismatch(key.clone(), record.mod_revision), revision).into()
 }

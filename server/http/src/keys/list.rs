@@ -1,4 +1,4 @@
-//! ① Many keys: list, count, delete; and the versions of one.
+//! Handlers that list, count and delete ranges of keys, and list the versions of one key.
 
 use coracle_app::kv::{self as app, Keys, List};
 use coracle_store::Selection;
@@ -15,7 +15,7 @@ use crate::say::cursor::{self, Cursor};
 use crate::say::problem::{Answer, bad_query};
 use crate::say::respond;
 
-/// Every request for `/v1/kv` without a key.
+/// Handles every request for `/v1/kv` that names no key.
 pub async fn serve(call: Call) -> Answer {
     match call.method {
         Method::GET | Method::HEAD => list(call).await,
@@ -24,21 +24,21 @@ pub async fn serve(call: Call) -> Answer {
     }
 }
 
-/// `prefix`, or `start` and `end`.
+/// Parses `prefix`, or `start` and `end`. Returns `None` if none of them is given.
 fn asked(call: &mut Call) -> Answer<Option<Keys>> {
     let prefix = call.query.bytes("prefix");
     let start = call.query.bytes("start");
     let end = call.query.bytes("end");
     for (name, value) in [("prefix", &prefix), ("start", &start), ("end", &end)] {
         if value.as_ref().is_some_and(|value| value.len() > limits::KEY_BYTES) {
-            return Err(bad_query(name, "longer than a key may be"));
+            return Err(bad_query(name, "is longer than the maximum key length"));
         }
     }
     match (prefix, start, end) {
         (None, None, None) => Ok(None),
         (Some(prefix), None, None) => Ok(Some(Keys::Prefix(prefix))),
         (None, start, end) => Ok(Some(Keys::Range(start.unwrap_or_default(), end))),
-        (Some(_), ..) => Err(bad_query("prefix", "not together with start or end")),
+        (Some(_), ..) => Err(bad_query("prefix", "cannot be combined with start or end")),
     }
 }
 
@@ -55,7 +55,7 @@ async fn list(mut call: Call) -> Answer {
     let order = order.unwrap_or(Order::Ascending);
     let delimiter = call.query.bytes("delimiter");
     if delimiter.as_ref().is_some_and(Vec::is_empty) {
-        return Err(bad_query("delimiter", "empty"));
+        return Err(bad_query("delimiter", "must not be empty"));
     }
     let direction: &[u8] = if order == Order::Ascending { b"asc" } else { b"desc" };
     let end = keys.end_name();
@@ -76,7 +76,8 @@ async fn list(mut call: Call) -> Answer {
     }
     let after = listing.after().map(|mark| app::marked(&call.edge, mark, listing.pinned()));
     let after = after.transpose().map_err(|error| listing.gone(error))?;
-    let after = after.map(|name| name.ok_or_else(|| bad_query("cursor", "not a cursor of this list")));
+    let after =
+        after.map(|name| name.ok_or_else(|| bad_query("cursor", "the cursor does not belong to this list")));
     let after = after.transpose()?;
     let list = List {
         keys: &keys,
@@ -94,10 +95,10 @@ async fn list(mut call: Call) -> Answer {
 async fn delete(mut call: Call) -> Answer {
     let all = call.query.flag("all")?.unwrap_or(false);
     let Some(keys) = asked(&mut call)? else {
-        return Err(bad_query("prefix", "required, or start and end"));
+        return Err(bad_query("prefix", "required unless start or end is given"));
     };
     if keys.are_all() && !all {
-        return Err(bad_query("all", "to delete every key say all=true"));
+        return Err(bad_query("all", "this would delete every key; add all=true to confirm"));
     }
     for verb in [Verb::Write, Verb::Read] {
         call.demand(|| verb.on(keys.names())).await?;
@@ -108,7 +109,7 @@ async fn delete(mut call: Call) -> Answer {
     Ok(respond::done(&done, StatusCode::OK, &body))
 }
 
-/// `GET /v1/kv?key=K&history=true`: the versions of one key that history still has, newest last. Pages go back in time.
+/// `GET /v1/kv?key=K&history=true`: the retained versions of one key, newest last. Each further page goes back in time.
 pub async fn history(mut call: Call, key: Key) -> Answer {
     let mut reading = call.reading()?;
     let limit = call.query.number("limit", 1..=ITEMS_MAX)?.unwrap_or(ITEMS_DEFAULT);

@@ -1,4 +1,4 @@
-//! ⑦ Latches as JSON.
+//! Serializes latches and the results of counting down.
 
 use coracle_api as api;
 use coracle_app::Done;

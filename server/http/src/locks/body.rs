@@ -1,4 +1,4 @@
-//! ⑦ Locks as JSON.
+//! Serializes locks and the results of lock operations.
 
 use coracle_api::{self as api, Acquired, Granted, HoldFrame, Span};
 use coracle_app::Done;
@@ -52,12 +52,12 @@ pub fn lock(name: &str, line: Shown) -> api::Lock {
     }
 }
 
-/// The sessions whose time is told with a lock.
+/// Returns the holders' sessions, whose `valid_for` must be filled in.
 pub fn holders(lock: &mut api::Lock) -> Vec<Session<'_>> {
     lock.holders.iter_mut().map(|holder| (holder.session, &mut holder.valid_for)).collect()
 }
 
-/// What is configured; what is not stays out.
+/// Converts a lock's configuration, omitting the settings that are zero.
 fn config(config: &Config) -> api::LockConfig {
     let span = |time: Millis| (time.0 > 0).then(|| Span::from_millis_saturating(time.0));
     api::LockConfig {
@@ -78,7 +78,7 @@ pub fn released(done: &Done<Released>) -> api::Released {
         Released::To(granted) => (granted.iter().map(|hold| wire::session(hold.session)).collect(), None),
         Released::StillHeld(hold) => (Vec::new(), Some(hold.count)),
     };
-    // One that waited for several locks got them all.
+    // A session that waited for several locks appears once for each of them.
     released_to.dedup();
     api::Released { released_to, revision: done.revision.0, count }
 }
@@ -126,7 +126,7 @@ impl Said for AcquireMany {
         respond::json(StatusCode::OK, revision, &api::AcquiredMany { session, valid_for, items })
     }
 
-    /// What one claim gets has one token.
+    /// All locks of one claim have the same fencing token.
     fn acquired(frames: &mut Frames, holds: &Self::Grant, valid_for: Span) {
         let token = holds.first().map_or(0, |(_, hold)| hold.token.0);
         let granted = Granted::new(wire::session(holder_of(holds)), token, valid_for);

@@ -1,4 +1,4 @@
-//! ⑦ Members as JSON.
+//! Serializes cluster members.
 
 use coracle_api::{self as api, MemberChange, MemberState, Role};
 use coracle_raft::node::{Change, MemberStatus};

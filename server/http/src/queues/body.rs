@@ -1,4 +1,4 @@
-//! ⑦ Queues and messages as clients see them.
+//! Serializes queues, messages and the results of queue operations.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,7 +15,7 @@ use super::{config, receipt};
 use crate::say::json;
 use crate::say::wire as ids;
 
-/// What a receiver gets; `acks` are the receipts that it came with.
+/// Builds the body of a receive response. `acks` are the receipts that the request acknowledged.
 pub fn received(done: &Done<Received>, is_once: bool, acks: &[Receipt]) -> wire::Received {
     let Received { delivered, valid_for, .. } = &done.outcome;
     let mut items = deliveries(&done.outcome);
@@ -36,7 +36,7 @@ pub fn received(done: &Done<Received>, is_once: bool, acks: &[Receipt]) -> wire:
     }
 }
 
-/// Messages on their way to a receiver.
+/// Converts the delivered messages, including the items of each batch.
 pub fn deliveries(received: &Received) -> Vec<wire::Message> {
     let Received { delivered, batches, .. } = received;
     let mut items: Vec<_> = delivered.messages.iter().map(|it| delivery(it, delivered.session)).collect();
@@ -47,7 +47,7 @@ pub fn deliveries(received: &Received) -> Vec<wire::Message> {
     items
 }
 
-/// A generation that everybody may read, if there is one.
+/// Builds the body for a broadcast generation. It has no items if none was found.
 pub fn generation(found: Option<&Generation>, revision: Revision) -> wire::Received {
     let mut body = wire::Received { revision: revision.0, ..wire::Received::default() };
     if let Some(Generation { number, items, more }) = found {
@@ -99,7 +99,7 @@ pub fn controlled(done: &Done<Controlled>) -> wire::Controlled {
     }
 }
 
-/// A message on its way to its consumer.
+/// Converts a message that is being delivered, with its receipt.
 pub fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Message {
     let receipt = Receipt { id: delivery.id, delivery: delivery.delivery };
     wire::Message {
@@ -122,7 +122,7 @@ pub fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Messag
     }
 }
 
-/// A message that somebody looks at.
+/// Converts a message that is being browsed, with its state.
 pub fn item(item: &Item) -> wire::Message {
     let (state, until, since, session) = match &item.standing {
         Standing::Ready => (wire::MessageState::Ready, None, None, None),
@@ -216,7 +216,7 @@ pub fn span(span: Millis) -> Span {
     Span::from_millis_saturating(span.0)
 }
 
-/// How long ago, by this node's clock.
+/// Returns the time since `at`, by this node's wall clock.
 fn age(at: Timestamp) -> Span {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);

@@ -1,4 +1,5 @@
-//! ① ⑦ How a queue is configured, from JSON and back. What is left out is as in a queue that nobody configured.
+//! Converts a queue's configuration between JSON and its stored form. Omitted settings get the defaults of an
+//! unconfigured queue.
 
 use coracle_api::{self as api, Span, queue as wire};
 use coracle_app::App;
@@ -78,7 +79,7 @@ fn barrier(barrier: &barrier::Barrier) -> wire::Barrier {
     }
 }
 
-/// As it is asked for.
+/// Validates the requested configuration of the queue `name` and converts it to its stored form.
 pub fn wanted(app: &App, name: &str, mut wanted: wire::QueueConfig) -> Answer<Config> {
     let plain = queue::plain(name);
     let span = |span: Option<Span>, plain: Millis| span.map_or(plain, |span| Millis(span.as_millis()));
@@ -86,7 +87,7 @@ pub fn wanted(app: &App, name: &str, mut wanted: wire::QueueConfig) -> Answer<Co
         *dead_letter = names::object(app, queue::NAME, dead_letter)
             .map_err(|detail| bad_body(format!("dead_letter: {detail}")))?;
         if *dead_letter == name {
-            return Err(bad_body("dead_letter: another queue"));
+            return Err(bad_body("dead_letter: must be a different queue"));
         }
     }
     let given = [
@@ -103,7 +104,11 @@ pub fn wanted(app: &App, name: &str, mut wanted: wire::QueueConfig) -> Answer<Co
     for (what, span, least) in given {
         let range = spans(least);
         if span.is_some_and(|span| !range.contains(&span)) {
-            return Err(bad_body(format!("{what}: a duration min={} max={}", range.start(), range.end())));
+            return Err(bad_body(format!(
+                "{what}: the duration is out of range min={} max={}",
+                range.start(),
+                range.end()
+            )));
         }
     }
     within("max_deliveries", wanted.max_deliveries.map(u64::from), 0, 1_000)?;
@@ -136,7 +141,7 @@ pub fn wanted(app: &App, name: &str, mut wanted: wire::QueueConfig) -> Answer<Co
         barrier: match (wanted.kind, wanted.barrier) {
             (wire::QueueKind::Barrier, asked) => Some(waits_for(app, asked.unwrap_or_default())?),
             (_, None) => None,
-            (_, Some(_)) => return Err(bad_body("barrier: only with kind=barrier")),
+            (_, Some(_)) => return Err(bad_body("barrier: requires kind=barrier")),
         },
     })
 }
@@ -144,7 +149,7 @@ pub fn wanted(app: &App, name: &str, mut wanted: wire::QueueConfig) -> Answer<Co
 fn within(what: &str, number: Option<u64>, min: u64, max: u64) -> Answer<()> {
     match number {
         Some(number) if !(min..=max).contains(&number) => {
-            Err(bad_body(format!("{what}: a whole number min={min} max={max} actual={number}")))
+            Err(bad_body(format!("{what}: must be an integer min={min} max={max} actual={number}")))
         }
         _ => Ok(()),
     }
@@ -154,7 +159,7 @@ fn waits_for(app: &App, wanted: wire::Barrier) -> Answer<barrier::Barrier> {
     within("size", wanted.size, 1, barrier::ITEMS)?;
     within("deadline", wanted.deadline.map(Span::as_millis), 1, SPAN.0)?;
     if wanted.on_deadline.is_some() && wanted.deadline.is_none() {
-        return Err(bad_body("on_deadline: only with deadline"));
+        return Err(bad_body("on_deadline: requires deadline"));
     }
     let guard = wanted.guard.as_deref().map(|text| guard(app, text)).transpose()?;
     Ok(barrier::Barrier {
@@ -196,6 +201,6 @@ fn guard(app: &App, text: &str) -> Answer<Authority> {
     match family {
         "locks" => Ok(Authority::Lock(name.into())),
         "elections" => Ok(Authority::Election(name.into())),
-        _ => Err(bad_body("guard: locks/NAME or elections/NAME")),
+        _ => Err(bad_body("guard: must be locks/NAME or elections/NAME")),
     }
 }

@@ -1,4 +1,4 @@
-//! ① ⑦ The messages of a queue, looked at without effect: a page as of one revision, or followed. And one taken out.
+//! Handlers that list, read and watch a queue's messages without receiving them, and that delete a single message.
 
 use coracle_api::Problem;
 use coracle_app::look::{self, Many};
@@ -18,7 +18,7 @@ use crate::forms::watch;
 use crate::say::problem::{Answer, Refused, bad_query};
 use crate::say::{frame, json, respond};
 
-/// Where the id is in `/v1/queues/{name}/messages/{id}`.
+/// Index of the ID segment in `/v1/queues/{name}/messages/{id}`.
 const ID: usize = 4;
 
 const STATES: [(&str, Option<State>); 6] = [
@@ -27,7 +27,7 @@ const STATES: [(&str, Option<State>); 6] = [
     ("delayed", Some(State::Delayed)),
     ("in_flight", Some(State::InFlight)),
     ("held", Some(State::Held)),
-    // All of another queue.
+    // Selects all messages of the dead-letter queue.
     ("dead", None),
 ];
 
@@ -38,7 +38,7 @@ pub async fn messages(mut call: Call) -> Answer {
     let asked = call.query.word("state", &words)?;
     let generation = call.query.number("generation", 1..=u64::MAX)?;
     if asked.is_some() && generation.is_some() {
-        return Err(bad_query("generation", "not together with state"));
+        return Err(bad_query("generation", "cannot be combined with state"));
     }
     let (word, state) = asked.unwrap_or_default();
     let watching = watch::asked(&mut call)?;
@@ -70,7 +70,8 @@ pub async fn messages(mut call: Call) -> Answer {
 
 fn id(call: &Call) -> Answer<MessageId> {
     let raw = call.uri.path().split('/').nth(ID + 1).unwrap_or_default();
-    raw.parse().map_err(|()| Refused::from(Problem::invalid("path", "id", "a message's id, such as 812-0")))
+    raw.parse()
+        .map_err(|()| Refused::from(Problem::invalid("path", "id", "must be a message ID, such as 812-0")))
 }
 
 /// `GET /v1/queues/{q}/messages/{id}`
@@ -97,7 +98,7 @@ pub async fn remove(mut call: Call) -> Answer {
     Ok(respond::done(&done, StatusCode::OK, &body::deleted(&done)))
 }
 
-/// One message, followed: an event says what became of it.
+/// Builds the watch scope for one message, whose events report what happens to it.
 fn following(selection: Selection, name: String, id: MessageId) -> watch::Scope {
     let show = move |view: View<'_>, _: &str| queue::find(view, &name, id).map(Seen);
     let item = id.to_string();
@@ -108,7 +109,7 @@ fn following(selection: Selection, name: String, id: MessageId) -> watch::Scope 
     watch::Scope::family(selection, message, Box::new(told))
 }
 
-/// A message that is read when it is written out: not while the state is locked.
+/// A message that is decoded only during serialization, after the state lock has been released.
 struct Seen(Found);
 
 impl Serialize for Seen {
@@ -117,7 +118,8 @@ impl Serialize for Seen {
     }
 }
 
-/// The events of the dead-letter queue. `sent` is followed by `entered` and `removed` by `left`, as in watches of other states.
+/// Appends an event of the dead-letter queue. `sent` is followed by `entered` and `removed` by `left`, as in watches of
+/// other states.
 fn dead_letter(out: &mut Vec<u8>, event: &Event) -> bool {
     if !tell(out, event, None) {
         return false;
@@ -133,7 +135,8 @@ fn dead_letter(out: &mut Vec<u8>, event: &Event) -> bool {
     true
 }
 
-/// All that happens to messages, a new one with its value; or only which come to be in a state and which leave it.
+/// Appends a message event. Without `state`, every event is written, and that of a new message includes its value. With
+/// `state`, only the events of messages that enter or leave it are written.
 fn tell(out: &mut Vec<u8>, event: &Event, state: Option<State>) -> bool {
     let Some(state) = state else {
         if !queue::of_messages(event) || !frame::any_event(out, event) {

@@ -1,4 +1,4 @@
-//! ① ⑦ Receipts as clients have them.
+//! Parses and formats the receipts of queue deliveries.
 
 use bytes::Bytes;
 use coracle_api as api;
@@ -9,8 +9,8 @@ use crate::ask::call::Call;
 use crate::forms::objects::NAME;
 use crate::say::problem::{Answer, bad_query};
 
-/// `receipt=`, perhaps several times, and `{"receipts":[..]}`. One that is stale is a problem; of several each has its own
-/// result.
+/// Collects the receipts of all `receipt=` parameters and of a `{"receipts":[..]}` body. If there is only one, a stale
+/// receipt fails the request. If there are several, each gets its own result.
 pub async fn receipts(call: &mut Call) -> Answer<(Receipts, Bytes)> {
     let queue = call.name(NAME)?.into();
     let mut texts = Vec::new();
@@ -20,28 +20,32 @@ pub async fn receipts(call: &mut Call) -> Answer<(Receipts, Bytes)> {
     let (body, bytes) = call.json::<api::Receipts>().await?;
     texts.extend(body.receipts);
     if texts.is_empty() || texts.len() > RECEIVE {
-        return Err(bad_query("receipt", format!("1 to {RECEIVE} receipts actual={}", texts.len())));
+        return Err(bad_query(
+            "receipt",
+            format!("must give 1 to {RECEIVE} receipts actual={}", texts.len()),
+        ));
     }
     let receipts = texts.iter().map(|text| receipt(text)).collect::<Result<Vec<_>, _>>();
     let receipts = receipts.map_err(|detail| bad_query("receipt", detail))?;
     Ok((Receipts { queue, all: receipts.len() == 1, receipts }, bytes))
 }
 
-/// `r1:812-0.830`: the message and the entry that delivered it.
+/// Formats a receipt as `r1:812-0.830`: the message ID, and the revision that delivered it.
 pub fn text(receipt: &Receipt) -> String {
     format!("r1:{}.{}", receipt.id, receipt.delivery)
 }
 
-/// What [`text`] wrote.
+/// Parses a receipt that [`encode`] produced.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Returns an error message for any other text.
 pub fn receipt(given: &str) -> Result<Receipt, String> {
     let parsed = given.strip_prefix("r1:").and_then(|rest| {
         let (id, delivery) = rest.split_once('.')?;
         Some(Receipt { id: id.parse().ok()?, delivery: Revision(delivery.parse().ok()?) })
     });
-    let wrong = || format!("receipt: not one of this server, such as r1:812-0.830 actual={given:?}");
+    let wrong =
+        || format!("receipt: must be a receipt from a queue delivery, such as r1:812-0.830 actual={given:?}");
     parsed.filter(|receipt| text(receipt) == given).ok_or_else(wrong)
 }
 

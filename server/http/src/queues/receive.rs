@@ -1,4 +1,4 @@
-//! ① ⑦ Receiving over HTTP: once, as a stream, or what everybody gets.
+//! Handler for receiving from a queue: as one response, as a stream, or by reading a broadcast generation.
 
 use coracle_api::{Code, Deliveries, HoldFrame, Span};
 use coracle_app::Done;
@@ -33,7 +33,7 @@ pub async fn receive(mut call: Call) -> Answer {
     let is_raw = format == Some(Format::Raw);
     let max = call.query.number("max", 1..=RECEIVE as u64)?.unwrap_or(1);
     if is_raw && max > 1 {
-        return Err(bad_query("max", "one message with format=raw"));
+        return Err(bad_query("max", "must be 1 with format=raw"));
     }
     let wait = call.wait()?;
     let visibility = call.query.span("visibility", spans(VISIBILITY))?;
@@ -61,7 +61,7 @@ pub async fn receive(mut call: Call) -> Answer {
     }
     let patience = Patience { attach, private, wait, keep: false };
     let soon = match app::receive(&call.edge, caller, patience, queue, terms, acks.clone()).await {
-        // It hands everybody everything since it was configured, through another node, a moment ago.
+        // The queue has just been switched to broadcast delivery through another node.
         Err(fault) if fault.code == Code::QueueKindMismatch => {
             return Box::pin(generation(call, &name, 0, wait.unwrap_or_default())).await;
         }
@@ -77,7 +77,7 @@ pub async fn receive(mut call: Call) -> Answer {
     }))
 }
 
-/// The request of somebody who reads what everybody gets.
+/// Handles a receive from a barrier queue with `delivery=broadcast`.
 async fn read_all(mut call: Call, name: &str, after: u64) -> Answer {
     let wait = call.wait()?.unwrap_or_default();
     call.format(&[("json", Format::Json)])?;
@@ -86,7 +86,7 @@ async fn read_all(mut call: Call, name: &str, after: u64) -> Answer {
     generation(call, name, after, wait).await
 }
 
-/// A generation that everybody may read: the newest behind `after`, or the next.
+/// Returns the newest broadcast generation after `after`, or waits for the next one.
 async fn generation(call: Call, name: &str, after: u64, wait: Span) -> Answer {
     let soon = app::read_generation(&call.edge, &call.plain(), name.into(), after, wait).await?;
     Ok(respond::soon(soon, |(found, revision)| {
@@ -94,7 +94,7 @@ async fn generation(call: Call, name: &str, after: u64, wait: Span) -> Answer {
     }))
 }
 
-/// `acks=RECEIPT`, perhaps several times.
+/// Parses all `acks=RECEIPT` parameters.
 fn acks(call: &mut Call) -> Answer<Vec<Receipt>> {
     let mut acks = Vec::new();
     while let Some(text) = call.query.text("acks")? {
@@ -103,7 +103,7 @@ fn acks(call: &mut Call) -> Answer<Vec<Receipt>> {
     Ok(acks)
 }
 
-/// The one message as it was sent, or 204.
+/// Returns the delivered message as a raw body, or 204 if there is none.
 fn raw(done: &Done<Received>, is_once: bool) -> Response {
     if let Some(message) = done.outcome.delivered.messages.first() {
         return as_sent(done.revision, message, is_once);

@@ -1,4 +1,4 @@
-//! ① ⑦ Sending over HTTP: one message as the body, or several as JSON.
+//! Handler for sending to a queue: one message as the raw body, or a batch as JSON.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use crate::say::problem::{Answer, Refused, bad_body, bad_query, too_large};
 use crate::say::respond;
 use crate::say::wire as ids;
 
-/// Headers of a message, among those of a request.
+/// Prefix of the HTTP headers that carry a message's headers.
 pub const META: &str = "coracle-meta-";
 
 /// `POST /v1/queues/{q}/messages`
@@ -48,7 +48,10 @@ pub async fn send(mut call: Call) -> Answer {
     let opening = hold.map(|hold| holds::opening(&mut call, hold)).transpose()?;
     let wait = call.wait()?.filter(|wait| !wait.is_zero());
     if wait.is_some() && opening.is_some() && call.query.has(&["wait"]) {
-        return Err(bad_query("wait", "not together with hold: the stream tells of the release"));
+        return Err(bad_query(
+            "wait",
+            "cannot be combined with hold, because the stream reports the release",
+        ));
     }
     let bytes = call.value().await?;
     let message = Message {
@@ -76,7 +79,7 @@ pub async fn send(mut call: Call) -> Answer {
         });
     }
     if let Some(wait) = wait {
-        // Before the item is in: it would stay.
+        // Check the wait limit first, because the item would stay in the queue if this failed after the send.
         call.pass.count(&call.edge, Counted::Wait)?;
         let soon = Box::pin(app::send_and_wait(&call.edge, caller, wait, wanted)).await?;
         return Ok(respond::soon(soon, move |done| awaited(&name, &done)));
@@ -84,7 +87,7 @@ pub async fn send(mut call: Call) -> Answer {
     Ok(answer(&name, &app::send_one(&call.edge, caller, private, wanted).await?))
 }
 
-/// 201, or 200 for a message that was sent before.
+/// Builds the response to a send: 201, or 200 for a duplicate.
 fn answer(queue: &str, done: &Done<SentOne>) -> Response {
     let SentOne { sent, valid_for } = &done.outcome;
     let status = if sent.duplicate { StatusCode::OK } else { StatusCode::CREATED };
@@ -92,8 +95,9 @@ fn answer(queue: &str, done: &Done<SentOne>) -> Response {
     located(respond::done(done, status, &body), queue, &sent.id.to_string())
 }
 
-/// 201 with the ordinal of an item whose turn has come. 202 if its generation still fills, or others are before it: `GET` of
-/// it, or the same request with its Idempotency-Key, waits on.
+/// Builds the response to a send that waited. It is 201 with the item's ordinal if the item's turn has come, and 202 if
+/// its generation is still filling or other items are ahead. To keep waiting, the client reads the item with `GET` or
+/// repeats the request with its `Idempotency-Key`.
 fn awaited(queue: &str, done: &Done<Awaited>) -> Response {
     let Awaited { sent, sent_at, own } = &done.outcome;
     let mut body = sent_one(sent, sent_at.0);
@@ -115,7 +119,7 @@ fn awaited(queue: &str, done: &Done<Awaited>) -> Response {
     respond::done(done, status, &body)
 }
 
-/// The frame of an item whose generation is released.
+/// Writes the frame for an item whose generation was released.
 fn released(frames: &mut Frames, item: &Released) {
     let Released { id, generation, ordinal, size, receipt } = *item;
     let (id, receipt) = (id.to_string(), receipt.as_ref().map(receipt::text));
@@ -136,7 +140,7 @@ fn sent_one(sent: &Sent, revision: u64) -> wire::Sent {
     }
 }
 
-/// The answer with the place where the message can be looked at.
+/// Adds a `Location` header that points to the message.
 fn located(mut response: Response, queue: &str, id: &str) -> Response {
     let queue = escape_key(queue.as_bytes()).replace('/', "%2F");
     if let Ok(location) = format!("/v1/queues/{queue}/messages/{id}").try_into() {
@@ -146,11 +150,11 @@ fn located(mut response: Response, queue: &str, id: &str) -> Response {
 }
 
 async fn send_many(mut call: Call, name: String) -> Answer {
-    // Whose end withdraws items of a barrier queue.
+    // In a barrier queue, the items are withdrawn if this session ends.
     let attach = call.optional_session("session")?.map_or(Attach::None, Attach::Session);
     let (many, bytes) = call.json::<wire::SendMany>().await?;
     if many.items.is_empty() {
-        return Err(bad_body("items: at least one"));
+        return Err(bad_body("items: must not be empty"));
     }
     if many.items.len() > BATCH {
         return Err(too_large("send_messages", BATCH as u64, Some(many.items.len() as u64)));
@@ -181,12 +185,16 @@ fn one(item: wire::Send, most: u64) -> Answer<Message> {
     let within = |what: &str, span: Option<Span>, least: u64| match span {
         Some(span) if !spans(Millis(least)).contains(&span) => {
             let range = spans(Millis(least));
-            Err(bad_body(format!("{what}: a duration min={} max={}", range.start(), range.end())))
+            Err(bad_body(format!(
+                "{what}: the duration is out of range min={} max={}",
+                range.start(),
+                range.end()
+            )))
         }
         span => Ok(span.map(|span| Millis(span.as_millis()))),
     };
     if priority.is_some_and(|priority| priority > 9) {
-        return Err(bad_body("priority: a whole number min=0 max=9"));
+        return Err(bad_body("priority: must be an integer min=0 max=9"));
     }
     Ok(Message {
         content_type: body::named(&value.content_type, &value.bytes),
@@ -201,14 +209,14 @@ fn one(item: wire::Send, most: u64) -> Answer<Message> {
     })
 }
 
-/// What a message lives with.
+/// The lifetime parameters of a message.
 struct Lives {
-    /// Of the message, but in a barrier queue, where it is that of its private session: the log knows which it is.
+    /// The message's TTL or, in a barrier queue, that of its private session. The state machine decides which applies.
     ttl: Option<Span>,
     ephemeral: Ephemeral,
 }
 
-/// `session=ID`, `ttl=1h` or `hold=true`.
+/// Parses `session=ID`, `ttl=1h` or `hold=true`.
 async fn lives_with(call: &mut Call, queue: &str) -> Answer<Lives> {
     let none = || Ephemeral { attach: Attach::None, private: None, hold: None };
     if call.query.has(&["session", "hold", "on_disconnect"]) {
@@ -224,20 +232,20 @@ async fn lives_with(call: &mut Call, queue: &str) -> Answer<Lives> {
     Ok(Lives { ttl, ephemeral: private.unwrap_or_else(none) })
 }
 
-/// `Coracle-Meta-*` headers, their names in lower case.
+/// Collects the `Coracle-Meta-*` headers, with their names in lower case.
 fn meta(headers: &HeaderMap) -> Answer<Vec<Header>> {
     let mut found = BTreeMap::new();
     for (name, value) in headers {
         let Some(word) = name.as_str().strip_prefix(META) else { continue };
         let value = utf8(name, value)?;
-        // Several lines mean what they would if a proxy had joined them.
+        // Join repeated headers with commas, as a proxy would.
         let joined = found.get(word).map_or_else(|| value.to_owned(), |first| format!("{first}, {value}"));
         found.insert(word.to_owned(), joined);
     }
     checked(found)
 }
 
-/// The headers of a message, within their bounds.
+/// Checks the number and total size of a message's headers.
 pub fn checked(headers: BTreeMap<String, String>) -> Answer<Vec<Header>> {
     let bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
     if headers.len() > HEADERS {

@@ -1,25 +1,28 @@
-//! ① What each route needs before its handler sees a request, for all rows on one page. A path that is not named here is
-//! for administrators.
+//! Defines the permission that each route requires before its handler runs. Any path not listed here requires an
+//! administrator.
 //!
-//! That is the whole check of a read. Of a change it is the first: the log judges all of its parts.
+//! For a read, this is the only check. For a write it is the first one: the state machine also authorizes each of its
+//! operations.
 
 use coracle_recipes as recipes;
 use coracle_store::Family;
 use coracle_store::access::{Privilege, Use, Verb};
 use http::Method;
 
+/// The permission that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     Public,
-    /// The body has a password.
+    /// The request authenticates with a password in its body.
     Password,
-    /// Anybody who is known; the handler or the log asks for more, once it knows the names.
+    /// Any authenticated client. The handler or the state machine checks further permissions once it knows the names.
     Known,
-    /// This verb and `read`, on the object in the path or on those of `prefix`.
+    /// This verb and `read`, on the object in the path or on all objects under `prefix`.
     Object(Verb, Family),
-    /// Only `write` on it.
+    /// Only `write` on the object in the path.
     Send(Family),
-    /// `read` of the topic and this on the subscription; which one it takes to set that up, the log knows.
+    /// `read` on the topic, and this verb on the subscription. `None` is for creating or changing a subscription, where
+    /// the state machine determines the verb.
     Subscription(Option<Verb>),
     Session(Use),
     Cluster(Verb),
@@ -64,7 +67,7 @@ impl Access {
 
     fn in_recipe(method: &str, family: Family, rest: &[&str]) -> Self {
         let verb = match (method, recipes::word(family), rest) {
-            // Whether `open` writes or configures is in its parameters, and a redrive is of other queues.
+            // Whether `open` writes or configures depends on its parameters, and a redrive affects other queues.
             ("GET", ..) | (_, _, [_, "await" | "redrive"]) | (_, "queues", [_, "open"]) => Verb::Read,
             ("POST", _, [_, "messages"]) => return Self::Send(family),
             ("PUT", _, [_, "subscriptions", _]) => return Self::Subscription(None),
@@ -80,13 +83,13 @@ impl Access {
         Self::Object(verb, family)
     }
 
-    /// For the document.
+    /// Describes the permission for the `x-right` field of the OpenAPI document.
     pub fn text(self) -> String {
         let word = |verb| format!("{verb:?}").to_lowercase();
         match self {
             Self::Public => "nothing".into(),
             Self::Password => "the password".into(),
-            Self::Known => "to be known, and the right to each key or object that it names".into(),
+            Self::Known => "authentication, and permission for each key or object in the request".into(),
             Self::Object(verb, family) => format!("{} {}/NAME", word(verb), recipes::word(family)),
             Self::Send(family) => format!("write {}/NAME", recipes::word(family)),
             Self::Subscription(verb) => {
@@ -95,7 +98,7 @@ impl Access {
             }
             Self::Session(how) => {
                 format!(
-                    "to own the session, or {} sessions/OWNER",
+                    "ownership of the session, or {} sessions/OWNER",
                     if how == Use::Look { "read" } else { "write" }
                 )
             }

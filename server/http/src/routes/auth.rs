@@ -1,4 +1,4 @@
-//! The rows of who may do what.
+//! The routes for authentication, roles, users and tokens.
 
 use coracle_api::Code::{
     AlreadyExists, LastAdmin, NotImplemented, RevisionMismatch, RoleNotFound, TokenNotFound, UserNotFound,
@@ -14,8 +14,9 @@ use crate::auth::{self, inspect, kept, own};
 use crate::routes::endpoint::{Endpoint, Family, delete, get, post, put};
 use crate::routes::params::{self, Param};
 
-const REPLACE: Param =
-    Param::flag("replace").says("End a token that has this name. Otherwise that is refused.");
+const REPLACE: Param = Param::flag("replace").says(
+    "Revoke an existing token with this name. Without this parameter, the request fails if one exists.",
+);
 const QUESTION: &[Param] = &[
     Param::text("subject")
         .says("Whose permissions to check: `role:NAME`, `user:NAME` or `token:NAME`.")
@@ -29,17 +30,17 @@ const QUESTION: &[Param] = &[
 const CONDITIONS: &[Param] = &[params::IF_MATCH, params::IF_ABSENT];
 
 pub fn family() -> Family {
-    Family { name: "Access", says: "Who may do what: roles, users and tokens.", rows: rows() }
+    Family { name: "Access", says: "Authentication and permissions: roles, users and tokens.", rows: rows() }
 }
 
 #[rustfmt::skip]
 fn rows() -> Vec<Endpoint> {
     vec![
-        get("/v1/auth/me", own::me).says("Who the caller is taken for, and what it may do.").reads().answers::<Me>(200),
-        post("/v1/auth/login", own::login).says("Get a token for a password.")
+        get("/v1/auth/me", own::me).says("Get the caller's identity and permissions.").reads().answers::<Me>(200),
+        post("/v1/auth/login", own::login).says("Log in with a password to get an access token.")
             .json_required::<Login>().sample(own::LOGIN).answers::<LoggedIn>(200).problems(&[NotImplemented]),
-        post("/v1/auth/logout", own::logout).says("End the token of a login.").changes().answers::<Deleted>(200),
-        put("/v1/auth/password", own::password).says("Change one's own password, and end one's logins.")
+        post("/v1/auth/logout", own::logout).says("Log out by revoking the login's token.").changes().answers::<Deleted>(200),
+        put("/v1/auth/password", own::password).says("Change the caller's password and revoke its logins.")
             .json_required::<PasswordChange>().sample(own::PASSWORD).answers::<User>(200),
         post("/v1/auth/rotate", own::rotate).says("Replace the secret of the request's token.")
             .more("The token keeps its name, roles and sessions. Its lifetime restarts only if the caller has the rule `write own-token`.")
@@ -54,31 +55,31 @@ fn rows() -> Vec<Endpoint> {
             .takes(QUESTION).reads().answers::<Check>(200).problems(&[RoleNotFound, UserNotFound, TokenNotFound]),
         get("/v1/auth/dry-run", inspect::dry_run).says("List the clients that this node would have rejected with authentication enabled.")
             .reads().answers::<DryRun>(200),
-        get("/v1/auth/status", auth::status).says("Whether the cluster is closed.").reads().answers::<Status>(200),
-        put("/v1/auth/status", auth::set_status).says("Close the cluster, or open it to everybody.")
+        get("/v1/auth/status", auth::status).says("Check whether authentication is enabled (`closed`).").reads().answers::<Status>(200),
+        put("/v1/auth/status", auth::set_status).says("Enable or disable authentication.")
             .json_required::<Status>().sample(r#"{"closed":false}"#).changes().answers::<Status>(200).problems(&[LastAdmin, NotImplemented]),
-        post("/v1/auth/init", auth::init).says("Close the cluster, with a first administrator.")
-            .more("Role and token are called `admin`, and replace what has that name.")
+        post("/v1/auth/init", auth::init).says("Enable authentication and create the first admin token.")
+            .more("The role and the token are both named `admin`, and replace any existing ones with that name.")
             .json_required::<Init>().changes().answers::<Token>(201).problems(&[AlreadyExists, NotImplemented]),
         get("/v1/auth/roles", kept::list::<access::Role>).says("List roles.").pages().reads().answers::<Page<Role>>(200),
-        get("/v1/auth/roles/{name}", kept::show::<access::Role>).says("A role.").reads().answers::<Role>(200).problems(&[RoleNotFound]),
-        put("/v1/auth/roles/{name}", auth::set_role).says("Make a role, or replace its rules and limits.")
+        get("/v1/auth/roles/{name}", kept::show::<access::Role>).says("Get a role.").reads().answers::<Role>(200).problems(&[RoleNotFound]),
+        put("/v1/auth/roles/{name}", auth::set_role).says("Create a role, or replace its rules and limits.")
             .takes(CONDITIONS).json_required::<RoleConfig>().sample(auth::ROLE).changes().answers::<Role>(200).answers::<Role>(201)
             .problems(&[AlreadyExists, RoleNotFound, RevisionMismatch, LastAdmin, NotImplemented]),
-        delete("/v1/auth/roles/{name}", auth::remove_role).says("Remove a role, from all that have it.")
+        delete("/v1/auth/roles/{name}", auth::remove_role).says("Delete a role and remove it from all users and tokens.")
             .changes().answers::<RoleDeleted>(200).problems(&[RoleNotFound, LastAdmin, NotImplemented]),
         get("/v1/auth/users", kept::list::<access::User>).says("List users.").pages().reads().answers::<Page<User>>(200),
-        get("/v1/auth/users/{name}", kept::show::<access::User>).says("A user.").reads().answers::<User>(200).problems(&[UserNotFound]),
+        get("/v1/auth/users/{name}", kept::show::<access::User>).says("Get a user.").reads().answers::<User>(200).problems(&[UserNotFound]),
         get("/v1/auth/users/{name}/logins", inspect::logins).says("List a user's logins.").reads().answers::<Page<LoginInfo>>(200).problems(&[UserNotFound]),
-        put("/v1/auth/users/{name}", auth::set_user).says("Make a user, or change its roles or password.")
+        put("/v1/auth/users/{name}", auth::set_user).says("Create a user, or change its roles or password.")
             .takes(CONDITIONS).json::<UserConfig>().changes().answers::<User>(200).answers::<User>(201)
             .problems(&[AlreadyExists, UserNotFound, RoleNotFound, RevisionMismatch, LastAdmin, NotImplemented]),
-        delete("/v1/auth/users/{name}", kept::remove::<access::User>).says("Remove a user, with its tokens.")
+        delete("/v1/auth/users/{name}", kept::remove::<access::User>).says("Delete a user and its tokens.")
             .changes().answers::<Deleted>(200).problems(&[UserNotFound, LastAdmin, NotImplemented]),
         get("/v1/auth/tokens", kept::list::<access::Token>).says("List tokens.").pages().reads().answers::<Page<Token>>(200),
-        get("/v1/auth/tokens/{name}", kept::show::<access::Token>).says("A token, without its secret.")
+        get("/v1/auth/tokens/{name}", kept::show::<access::Token>).says("Get a token, without its secret.")
             .reads().answers::<Token>(200).problems(&[TokenNotFound]),
-        put("/v1/auth/tokens/{name}", auth::new_token).says("Make a token. Only this answer has it.")
+        put("/v1/auth/tokens/{name}", auth::new_token).says("Create a token. Only this response contains its secret.")
             .takes(&[REPLACE]).json_required::<TokenConfig>().sample(r#"{"roles":["readers"],"ttl":"30d"}"#).changes().answers::<Token>(201)
             .problems(&[AlreadyExists, UserNotFound, RoleNotFound, TokenNotFound, LastAdmin, NotImplemented]),
         delete("/v1/auth/tokens/{name}", kept::remove::<access::Token>).says("Revoke a token.")

@@ -1,4 +1,4 @@
-//! The rows of counters and latches.
+//! The routes for counters and latches.
 
 use coracle_api::Code::{
     AlreadyExists, LatchClosed, LatchNotFound, MemberNotFound, OutOfRange, RevisionMismatch,
@@ -11,17 +11,22 @@ use crate::routes::params::{ALL, IF_ABSENT, IF_MATCH, KEEP, PREFIX, Param, WAIT}
 use crate::{counters, latches};
 
 const DELTA: Param =
-    Param::integer("delta", MIN, MAX).says("What to add, 1 if not given; below zero to subtract.");
+    Param::integer("delta", MIN, MAX).says("The amount to add, or to subtract if negative. Defaults to 1.");
 const BOUND: &[Param] = &[
-    Param::integer("min", MIN, MAX).says("Refused if the counter would fall below this.").example("-5"),
-    Param::integer("max", MIN, MAX).says("Refused if the counter would rise above this.").example("100"),
+    Param::integer("min", MIN, MAX)
+        .says("Reject the request if the counter would fall below this value.")
+        .example("-5"),
+    Param::integer("max", MIN, MAX)
+        .says("Reject the request if the counter would rise above this value.")
+        .example("100"),
 ];
-const ID: Param = Param::name("id").says("Who counts down: the same id counts once.").required();
+const ID: Param =
+    Param::name("id").says("Identifies the client that counts down. Each ID counts only once.").required();
 
 pub fn counters() -> Family {
     Family {
         name: "Counters",
-        says: "Numbers that many add to, with bounds; blocks of ids.",
+        says: "Atomic counters with optional bounds, also usable for allocating blocks of IDs.",
         rows: counter_rows(),
     }
 }
@@ -29,7 +34,7 @@ pub fn counters() -> Family {
 pub fn latches() -> Family {
     Family {
         name: "Latches",
-        says: "A count that goes down to zero once and lets all pass who wait.",
+        says: "One-time countdowns that release all waiters when they reach zero.",
         rows: latch_rows(),
     }
 }
@@ -39,17 +44,17 @@ fn counter_rows() -> Vec<Endpoint> {
     vec![
         get("/v1/counters", counters::list).says("List counters.")
             .takes(&[PREFIX]).pages().waits().watches::<Counter>().answers::<Page<Counter>>(200),
-        delete("/v1/counters", counters::delete_named).named("counters.delete_many").says("Delete all counters whose names begin so.")
+        delete("/v1/counters", counters::delete_named).named("counters.delete_many").says("Delete all counters whose names start with a prefix.")
             .takes(&[PREFIX, ALL]).needs("prefix=app/").changes().answers::<Deleted>(200),
-        get("/v1/counters/{name}", counters::show).says("Read a counter; one that was never written is 0.")
+        get("/v1/counters/{name}", counters::show).says("Read a counter, which is 0 if it was never written.")
             .waits().formats(&["raw"]).watches::<Counter>()
             .answers::<Counter>(200).answers_with(200, Content::Text("text/plain; charset=utf-8")),
         put("/v1/counters/{name}", counters::set).says("Set a counter.").more("The body is the number, as text.")
             .takes(&[IF_MATCH, IF_ABSENT]).changes().value().sample("42").answers::<Counted>(200).problems(&[RevisionMismatch]),
-        delete("/v1/counters/{name}", counters::delete).says("Forget a counter: it is 0 again.")
+        delete("/v1/counters/{name}", counters::delete).says("Delete a counter, which resets it to 0.")
             .takes(&[IF_MATCH, IF_ABSENT]).changes().answers::<Counted>(200).problems(&[RevisionMismatch]),
         post("/v1/counters/{name}/add", counters::add).says("Add to a counter.")
-            .more("After `delta=100` the numbers from `previous + 1` to `value` are the caller's alone.")
+            .more("After `delta=100`, the numbers from `previous + 1` to `value` belong to the caller alone.")
             .takes(&[DELTA]).takes(BOUND).changes().answers::<Counted>(200).problems(&[OutOfRange]),
     ]
 }
@@ -59,15 +64,15 @@ fn latch_rows() -> Vec<Endpoint> {
     vec![
         get("/v1/latches", latches::list).says("List latches.")
             .takes(&[PREFIX]).pages().waits().watches::<Latch>().answers::<Page<Latch>>(200),
-        delete("/v1/latches", latches::delete_named).named("latches.delete_many").says("Delete all latches whose names begin so.")
+        delete("/v1/latches", latches::delete_named).named("latches.delete_many").says("Delete all latches whose names start with a prefix.")
             .takes(&[PREFIX, ALL]).needs("prefix=app/").changes().answers::<Deleted>(200),
-        get("/v1/latches/{name}", latches::show).says("A latch, and who has not counted down.")
+        get("/v1/latches/{name}", latches::show).says("Get a latch and the members that have not counted down.")
             .waits().watches::<Latch>().answers::<Latch>(200).problems(&[LatchNotFound]),
-        put("/v1/latches/{name}", latches::create).says("Make a latch: a count, or the members that have to count down.")
+        put("/v1/latches/{name}", latches::create).says("Create a latch with a count, or with the members that must count down.")
             .json_required::<LatchConfig>().sample(r#"{"count":3}"#).changes().answers::<Latch>(200).answers::<Latch>(201).problems(&[AlreadyExists]),
-        delete("/v1/latches/{name}", latches::delete).says("Remove a latch.")
+        delete("/v1/latches/{name}", latches::delete).says("Delete a latch.")
             .changes().answers::<Deleted>(200).problems(&[LatchNotFound]),
-        post("/v1/latches/{name}/count_down", latches::count_down).says("Count down by one.")
+        post("/v1/latches/{name}/count_down", latches::count_down).says("Count a latch down by one.")
             .takes(&[ID]).changes().answers::<CountedDown>(200).problems(&[LatchNotFound, MemberNotFound]),
         post("/v1/latches/{name}/await", latches::wait).says("Wait until a latch is open.")
             .takes(&[WAIT, KEEP.with("")]).answers::<Latch>(200).answers::<Latch>(202)

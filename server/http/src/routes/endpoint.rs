@@ -1,8 +1,8 @@
-//! ① One endpoint: what is routed and what is documented, said once.
+//! Defines [`Endpoint`], one row of a route table, which describes both a route and its documentation.
 //!
-//! A row of a route table is an [`Endpoint`]; the router and the OpenAPI document are both made from the rows, so that
-//! nothing is served undocumented and nothing documented is missing. Sets of parameters that go together have one word
-//! each: `reads`, `waits`, `watches`, `pages`, `trio`, `changes`.
+//! The router and the OpenAPI document are built from the same rows, so nothing is served without being documented, or
+//! the reverse. Builder methods such as `with_consistency`, `with_watch`, `paginated` and `mutating` add groups of
+//! related parameters.
 
 use coracle_api::{Code, Frame};
 use http::Method;
@@ -14,24 +14,24 @@ use crate::routes::params::{self, Param};
 use crate::routes::router::Handler;
 use crate::say::problem::Answer;
 
-/// Asks a generator for the schema of one type.
+/// Returns the schema of one type from a generator.
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
-/// What a request carries.
+/// The kind of body that a request has.
 #[derive(Clone, Copy)]
 pub enum Body {
     None,
-    /// The body is the value; its content type is kept with it.
+    /// A raw value, which is stored with its content type.
     Value,
-    /// A JSON object; true: it may be absent.
+    /// A JSON object, and whether it is optional.
     Json(SchemaOf, bool),
 }
 
-/// What a good answer carries.
+/// The kind of body that a successful response has.
 #[derive(Clone, Copy)]
 pub enum Content {
     None,
-    /// A stored value with its stored type.
+    /// A stored value with its stored content type.
     Value,
     Text(&'static str),
     /// The bytes of a file.
@@ -42,30 +42,30 @@ pub enum Content {
 /// One row of a route table.
 pub struct Endpoint {
     pub method: Method,
-    /// As the router takes it: `/v1/kv/{*key}`.
+    /// The path in the router's syntax, such as `/v1/kv/{*key}`.
     pub path: &'static str,
     pub handler: Handler,
-    /// `operationId`, where it does not follow from the path.
+    /// The `operationId`, or empty if it is derived from the path.
     pub name: &'static str,
     pub summary: &'static str,
     pub more: &'static str,
     pub params: Vec<Param>,
-    /// A parameter, one of several, without which the request is not complete.
+    /// An example `name=value`, if the request needs one of several parameters that are each optional.
     pub needs: &'static str,
-    /// Words that `format` takes.
+    /// The accepted values of `format`.
     pub formats: Vec<&'static str>,
     pub body: Body,
-    /// A body that is taken.
+    /// An example of a valid body.
     pub sample: &'static str,
     pub answers: Vec<(u16, Content)>,
-    /// The frames of the stream this can answer, and the parameter that asks for it.
+    /// The schema of the frames, if the endpoint can stream, and the parameter that requests the stream.
     pub stream: Option<(SchemaOf, &'static str)>,
     pub problems: Vec<Code>,
-    /// It goes through the log and takes guards and an idempotency key.
+    /// Whether the endpoint writes to the log, and therefore accepts guards and an idempotency key.
     pub changes: bool,
 }
 
-/// The rows of one family.
+/// The endpoints that share one OpenAPI tag.
 pub struct Family {
     pub name: &'static str,
     pub says: &'static str,
@@ -111,53 +111,55 @@ macro_rules! methods {
 methods! { get GET; head HEAD; put PUT; post POST; delete DELETE; }
 
 impl Endpoint {
-    /// One sentence for whoever reads the table.
+    /// Sets the one-sentence summary, which must end with a period.
     pub fn says(mut self, summary: &'static str) -> Self {
         self.summary = summary;
         self
     }
 
-    /// A name for code that is generated from the document.
+    /// Sets the `operationId`, which generated clients use as a method name.
     pub fn named(mut self, name: &'static str) -> Self {
         self.name = name;
         self
     }
 
-    /// What the sentence leaves out.
+    /// Sets the details that the summary leaves out.
     pub fn more(mut self, more: &'static str) -> Self {
         self.more = more;
         self
     }
 
-    /// Parameters of its own: of the query, and of the path where `{name}` is not a plain name.
+    /// Adds query parameters, and path parameters that are not plain names.
     pub fn takes(mut self, params: &[Param]) -> Self {
         for param in params {
             let same = |known: &&mut Param| known.name == param.name && known.place == param.place;
             match self.params.iter_mut().find(same) {
-                // The same word for two things, if a list or a wait is a watch as well.
+                // `limit` and `after` have two meanings if a list or long poll can also be a watch.
                 Some(known) if param.name == params::LIMIT.name => {
                     *known = params::LIMIT_OF_BOTH.with(known.with);
                 }
                 Some(known) if param.name == params::AFTER_FRAMES.name => *known = params::AFTER_OF_BOTH,
-                Some(_) => panic!("{} {}: {} is there twice", self.method, self.path, param.name),
+                Some(_) => {
+                    panic!("{} {}: the parameter {} is declared twice", self.method, self.path, param.name)
+                }
                 None => self.params.push(*param),
             }
         }
         self
     }
 
-    /// One of several parameters must be there: such as this one.
+    /// Sets an example `name=value` for an endpoint that requires one of several parameters.
     pub fn needs(mut self, pair: &'static str) -> Self {
         self.needs = pair;
         self
     }
 
-    /// `consistency` and what goes with it.
+    /// Adds `consistency`, `max_stale` and `min_revision`.
     pub fn reads(self) -> Self {
         self.takes(params::READ)
     }
 
-    /// A read with a long poll: `wait` and `after`, as JSON.
+    /// Adds the parameters of a JSON read with long polling: those for consistency, `wait` and `after`.
     pub fn waits(self) -> Self {
         let mut this =
             self.reads().takes(params::LONG_POLL).formats(&["json"]).problems(&[Code::TooManyWaiters]);
@@ -165,7 +167,7 @@ impl Endpoint {
         this
     }
 
-    /// `watch=true`: a stream of changes, with snapshots of `I`.
+    /// Adds `watch=true` and its parameters. The stream's snapshots contain items of type `I`.
     pub fn watches<I: JsonSchema>(self) -> Self {
         self.takes(&[params::WATCH])
             .takes(params::WATCHING)
@@ -173,7 +175,7 @@ impl Endpoint {
             .problems(&[Code::Compacted])
     }
 
-    /// A watch with or without saying so.
+    /// Like [`Self::with_watch`], for an endpoint that streams even without `watch=true`.
     pub fn always_watches<I: JsonSchema>(self) -> Self {
         let alone: Vec<_> = params::WATCHING.iter().map(|param| param.with("")).collect();
         self.reads()
@@ -183,81 +185,81 @@ impl Endpoint {
             .problems(&[Code::Compacted])
     }
 
-    /// Words that `format` takes.
+    /// Adds accepted values of `format`.
     pub fn formats(mut self, words: &[&'static str]) -> Self {
         self.formats
             .extend(words.iter().filter(|word| !self.formats.contains(word)).copied().collect::<Vec<_>>());
         self
     }
 
-    /// A page of a list at one revision: `limit`, `cursor`, `revision`.
+    /// Adds `limit`, `cursor` and `revision`.
     pub fn pages(self) -> Self {
         self.takes(&[params::LIMIT, params::CURSOR, params::REVISION])
             .problems(&[Code::Compacted, Code::CursorExpired])
     }
 
-    /// `session`, `ttl` or `hold=true`: what the claim lives with.
+    /// Adds the lifetime parameters: `session`, `ttl`, `hold` and `on_disconnect`.
     pub fn trio(self) -> Self {
         self.takes(params::TRIO).problems(&[Code::SessionExpired, Code::TooLarge])
     }
 
-    /// `claim`: it can speak of one of several claims of a session.
+    /// Adds `claim`, which selects one of a session's claims.
     pub fn claims(self) -> Self {
         self.takes(&[params::CLAIM_NAME]).problems(&[Code::ClaimEnded])
     }
 
-    /// It changes state through the log.
+    /// Marks the endpoint as a write, and adds `if_held`, `idempotency_key` and the errors of writes.
     pub fn changes(mut self) -> Self {
         self.changes = true;
         self.takes(params::CHANGE).problems(CHANGE_PROBLEMS)
     }
 
-    /// The body is a value.
+    /// Declares that the body is a raw value.
     pub fn value(mut self) -> Self {
         self.body = Body::Value;
         self.problems(&[Code::TooLarge, Code::UnsupportedMediaType])
     }
 
-    /// The body is JSON; an absent one is the default.
+    /// Declares an optional JSON body.
     pub fn json<T: JsonSchema>(mut self) -> Self {
         self.body = Body::Json(SchemaGenerator::subschema_for::<T>, true);
         self.problems(&[Code::TooLarge, Code::UnsupportedMediaType])
     }
 
-    /// The body is JSON and must be there.
+    /// Declares a required JSON body.
     pub fn json_required<T: JsonSchema>(mut self) -> Self {
         self = self.json::<T>();
         self.body = Body::Json(SchemaGenerator::subschema_for::<T>, false);
         self
     }
 
-    /// A body that is taken, where not every one is.
+    /// Sets an example body, for endpoints that do not accept arbitrary ones.
     pub fn sample(mut self, sample: &'static str) -> Self {
         self.sample = sample;
         self
     }
 
-    /// A good answer in JSON.
+    /// Adds a successful JSON response.
     pub fn answers<T: JsonSchema>(mut self, status: u16) -> Self {
         self.answers.push((status, Content::Json(SchemaGenerator::subschema_for::<T>)));
         self
     }
 
-    /// A good answer that is not JSON.
+    /// Adds a successful response that is not JSON.
     pub fn answers_with(mut self, status: u16, content: Content) -> Self {
         self.answers.push((status, content));
         self
     }
 
-    /// A stream of frames instead of an answer, if `when` is asked for.
+    /// Declares that the response is a stream of frames `F` if the request has the parameter `when`.
     pub fn streams<F: JsonSchema>(mut self, when: &'static str) -> Self {
         self.stream = Some((SchemaGenerator::subschema_for::<F>, when));
         self.formats(&["ndjson", "sse"]).problems(&[Code::TooManyStreams])
     }
 
-    /// Reasons of its own to fail, beyond [`COMMON`].
+    /// Adds error codes beyond those in [`COMMON_ERRORS`].
     pub fn problems(mut self, codes: &[Code]) -> Self {
-        // What can be over can be so by a restore.
+        // A restore can also invalidate a session, a revision or a fencing token.
         let may_be_over = codes
             .iter()
             .any(|code| matches!(code, Code::SessionExpired | Code::Compacted | Code::FenceStale));
@@ -269,12 +271,12 @@ impl Endpoint {
         self
     }
 
-    /// The path as the document writes it.
+    /// Returns the path in OpenAPI syntax.
     pub fn documented_path(&self) -> String {
         self.path.replace("{*", "{")
     }
 
-    /// Every reason to fail.
+    /// Returns every error code that the endpoint can return.
     pub fn all_problems(&self) -> Vec<Code> {
         let foreign: &[Code] = if self.method == Method::GET || self.method == Method::HEAD {
             &[]
@@ -287,14 +289,14 @@ impl Endpoint {
         };
         let mut all: Vec<Code> =
             COMMON.iter().chain(foreign).chain(of_access).chain(&self.problems).copied().collect();
-        // In the order of the table of codes, each once.
+        // Sort in the order of `Code::ALL`, and remove duplicates.
         all.sort_by_key(|code| Code::ALL.iter().position(|known| known == code));
         all.dedup();
         all
     }
 }
 
-/// Reasons to fail that any request may meet.
+/// The error codes that any request can return.
 pub const COMMON: &[Code] = &[
     Code::InvalidArgument,
     Code::UnknownParameter,
@@ -307,7 +309,7 @@ pub const COMMON: &[Code] = &[
     Code::CommitTimeout,
 ];
 
-/// Reasons to fail of what goes through the log.
+/// The error codes that any write can return.
 const CHANGE_PROBLEMS: &[Code] = &[
     Code::FenceStale,
     Code::IdempotencyKeyExpired,
@@ -319,5 +321,5 @@ const CHANGE_PROBLEMS: &[Code] = &[
     Code::TooLarge,
 ];
 
-/// Answered by no endpoint, because there is none: another path or another method.
+/// The error codes for a path or method that has no endpoint.
 pub const OUTSIDE: &[Code] = &[Code::RouteNotFound, Code::MethodNotAllowed];

@@ -1,4 +1,4 @@
-//! The rows of keys, transactions and events.
+//! The routes for keys, transactions and events.
 
 use coracle_api::Code::{
     Compacted, DuplicateKey, KeyNotFound, MethodNotAllowed, NotHolder, NotLeader, OutOfRange, QueueFull,
@@ -12,21 +12,23 @@ use crate::routes::params::{CURSOR, IF_ABSENT, IF_MATCH, IF_NONE_MATCH, Kind, LI
 use crate::{events, keys, txn};
 
 const KEY: Param = Param::new("key", Kind::Text(1, 512))
-    .says("The key. It may have slashes of its own; what a path cannot carry goes into `/v1/kv?key=`.")
+    .says("The key, which may contain slashes. If it cannot be written in a URL path, use `/v1/kv?key=`.")
     .in_path();
-const EXACT: Param =
-    Param::new("key", Kind::Text(1, 512)).says("Of one key: the exact form for keys a path cannot carry.");
-/// The same of a key that is not written: a client of etcd may have made a longer one.
+const EXACT: Param = Param::new("key", Kind::Text(1, 512))
+    .says("Selects a single key. Use it for keys that cannot be written in a URL path.");
+/// A key that is read or deleted. It has no length limit, because etcd clients can create longer keys.
 const ANY_KEY: Param = Param { kind: Kind::Text(1, usize::MAX), ..KEY };
 const ANY_EXACT: Param = Param { kind: ANY_KEY.kind, ..EXACT };
-const RETURN: Param = Param::word("return", &["previous", "none"]).says("Answer with what was there before.");
-const PREFIX: Param = Param::text("prefix").says("Keys that begin with this.").example("app/");
+const RETURN: Param = Param::word("return", &["previous", "none"])
+    .says("`previous` includes the key's previous value in the response.");
+const PREFIX: Param =
+    Param::text("prefix").says("Select the keys that start with this prefix.").example("app/");
 const RANGE: &[Param] = &[
-    Param::text("start").says("Keys from this one on.").example("a"),
-    Param::text("end").says("Keys before this one.").example("b"),
+    Param::text("start").says("Start of the key range, inclusive.").example("a"),
+    Param::text("end").says("End of the key range, exclusive.").example("b"),
 ];
 
-/// What `GET /v1/kv` answers: a page of keys; with `key=` one entry, with `history=true` its versions.
+/// A page of keys, one entry with `key=`, or a key's versions with `history=true`.
 #[derive(JsonSchema)]
 #[serde(untagged)]
 #[schemars(inline)]
@@ -37,7 +39,7 @@ enum Listed {
     Entry(Entry),
 }
 
-/// What `GET /v1/kv/{key}` answers in JSON.
+/// A key's entry, or its versions with `history=true`.
 #[derive(JsonSchema)]
 #[serde(untagged)]
 #[schemars(inline)]
@@ -50,7 +52,7 @@ enum One {
 pub fn family() -> Family {
     Family {
         name: "Keys",
-        says: "Values under keys: read, write, list, watch; transactions; all changes on one stream.",
+        says: "The key-value store: read, write, list and watch keys, run transactions, and stream all changes.",
         rows: rows(),
     }
 }
@@ -59,65 +61,68 @@ pub fn family() -> Family {
 fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/kv/{*key}", keys::serve).says("Read a key.")
-            .more("Answers the value as it was stored; `format=json` an entry around it.")
+            .more("Returns the value as it was stored. With `format=json`, returns an entry with the value and its metadata.")
             .takes(&[ANY_KEY, REVISION, IF_MATCH, IF_NONE_MATCH, HISTORY]).formats(&["raw"]).waits().takes(&[HISTORY_LIMIT, CURSOR.with("history=true")]).watches::<Entry>()
             .answers_with(200, Content::Value).answers::<One>(200).problems(&[KeyNotFound, Compacted, RevisionMismatch]),
-        head("/v1/kv/{*key}", keys::serve).says("The headers of a key.")
+        head("/v1/kv/{*key}", keys::serve).says("Read a key's metadata as headers.")
             .takes(&[ANY_KEY, REVISION, IF_MATCH, IF_NONE_MATCH]).formats(&["raw"]).waits()
             .answers_with(200, Content::None).problems(&[KeyNotFound, Compacted, RevisionMismatch]),
         put("/v1/kv/{*key}", keys::serve).says("Write a key.")
-            .more("The body is the value, its content type is kept. With `hold=true` the key lives with the connection.")
+            .more("The body is the value, and its content type is stored with it. With `hold=true`, the key exists as \
+                long as the connection stays open.")
             .takes(&[KEY, IF_MATCH, IF_ABSENT, RETURN, KEEP_SESSION]).trio().changes().value()
             .answers::<Put>(200).answers::<Put>(201).streams::<HoldFrame>("hold=true").problems(&[RevisionMismatch]),
         delete("/v1/kv/{*key}", keys::serve).says("Delete a key.")
             .takes(&[ANY_KEY, IF_MATCH, IF_ABSENT, RETURN]).changes()
             .answers::<Deleted>(200).problems(&[RevisionMismatch]),
-        post("/v1/kv/{*key}", keys::serve).named("kv.append").says("Write a value under a new key of a folder, in order.")
-            .more("The path ends with a slash and the server appends twenty digits.")
+        post("/v1/kv/{*key}", keys::serve).named("kv.append").says("Create a sequential key under a folder.")
+            .more("The path must end with a slash. The server appends twenty digits to it.")
             .takes(&[FOLDER]).trio().changes().value()
             .answers::<Put>(201).streams::<HoldFrame>("hold=true").problems(&[MethodNotAllowed]),
-        get("/v1/kv", keys::serve).says("List keys, or read one that a path cannot carry.")
-            .more("With `key` this is `GET /v1/kv/{key}`: parameters of a list do not go with it.")
+        get("/v1/kv", keys::serve).says("List keys, or read the key given in `key`.")
+            .more("With `key`, this behaves like `GET /v1/kv/{key}` and does not accept the list parameters.")
             .takes(&[PREFIX]).takes(RANGE).takes(LISTING).pages().waits().watches::<Entry>()
             .answers::<Listed>(200).answers_with(200, Content::Value).problems(&[KeyNotFound, RevisionMismatch]),
-        put("/v1/kv", keys::serve).named("kv.put_exact").says("Write a key that a path cannot carry.")
+        put("/v1/kv", keys::serve).named("kv.put_exact").says("Write a key that cannot be written in a URL path.")
             .takes(&[EXACT.required(), IF_MATCH, IF_ABSENT, RETURN, KEEP_SESSION]).trio().changes().value()
             .answers::<Put>(200).answers::<Put>(201).streams::<HoldFrame>("hold=true").problems(&[RevisionMismatch, MethodNotAllowed]),
-        delete("/v1/kv", keys::serve).named("kv.delete_range").says("Delete a range of keys, or one that a path cannot carry.")
+        delete("/v1/kv", keys::serve).named("kv.delete_range").says("Delete a range of keys, or the key given in `key`.")
             .takes(&[PREFIX]).takes(RANGE).takes(&[ALL, ANY_EXACT, IF_MATCH.with("key=a"), IF_ABSENT.with("key=a"), RETURN.with("key=a")]).needs("prefix=app/").changes()
             .answers::<Deleted>(200).problems(&[RevisionMismatch]),
-        post("/v1/kv", keys::serve).named("kv.append_exact").says("Append to a folder that a path cannot carry.")
+        post("/v1/kv", keys::serve).named("kv.append_exact").says("Create a sequential key under a folder that cannot be written in a URL path.")
             .takes(&[EXACT.required().example("jobs/")]).trio().changes().value()
             .answers::<Put>(201).streams::<HoldFrame>("hold=true").problems(&[MethodNotAllowed]),
-        post("/v1/txn", txn::run).says("Change several keys at once, if all compares hold.")
-            .more("A compare that does not hold is no error: `succeeded` is false and `else` has happened.")
+        post("/v1/txn", txn::run).says("Change several keys atomically if all comparisons succeed.")
+            .more("A failed comparison is not an error: `succeeded` is false, and the `else` operations are applied.")
             .json_required::<Txn>().sample(r#"{"then":[{"op":"get","key":"a"}]}"#).problems(&[QueueKindMismatch, SubscriptionNotFound]).changes().answers::<TxnResult>(200)
             .problems(&[DuplicateKey, SessionExpired, NotHolder, NotLeader, OutOfRange, QueueFull, ReceiptStale, TopicFull]),
-        get("/v1/events", events::stream).says("All changes of all families on one stream.")
-            .more("It has no snapshot: after a `gap` it goes on with the oldest change that is kept.")
+        get("/v1/events", events::stream).says("Stream the changes of all resource types.")
+            .more("The stream has no snapshot. After a `gap`, it continues with the oldest retained change.")
             .takes(&[FAMILY, NAME_PREFIX]).always_watches::<Event>(),
     ]
 }
 
 const FOLDER: Param = Param::new("key", Kind::Text(1, 512))
-    .says("A folder, with a slash at its end.")
+    .says("The folder, which must end with a slash.")
     .in_path()
     .example("jobs/");
-const KEEP_SESSION: Param = Param::flag("keep_session").says("The key stays with the session it lives with.");
-const HISTORY: Param = Param::flag("history").says("Answer the versions of the key that are still kept.");
-const HISTORY_LIMIT: Param = LIMIT.says("The last so many versions.").with("history=true");
-const ALL: Param = Param::flag("all").says("An empty prefix means every key, and needs this.");
+const KEEP_SESSION: Param = Param::flag("keep_session").says("Keep the key attached to its current session.");
+const HISTORY: Param = Param::flag("history").says("Return the key's retained versions.");
+const HISTORY_LIMIT: Param =
+    LIMIT.says("Return at most this many of the latest versions.").with("history=true");
+const ALL: Param = Param::flag("all").says("Confirms that an empty prefix should delete every key.");
 const LISTING: &[Param] = &[
-    Param::flag("keys_only").says("No values."),
-    Param::flag("count_only").says("Only how many there are."),
+    Param::flag("keys_only").says("Omit the values."),
+    Param::flag("count_only").says("Return only the number of keys."),
     Param::text("delimiter")
-        .says("Keys that share all up to the next delimiter are one folder in `prefixes`.")
+        .says("Group keys that are equal up to the next delimiter into one folder in `prefixes`.")
         .example("/"),
-    Param::word("order", &["asc", "desc"]).says("By key."),
+    Param::word("order", &["asc", "desc"]).says("Sort order by key."),
     ANY_EXACT,
     HISTORY.with("key=a"),
     IF_MATCH.with("key=a"),
     IF_NONE_MATCH.with("key=a"),
 ];
-const FAMILY: Param = Param::new("family", Kind::Family).says("Only of this family.");
-const NAME_PREFIX: Param = Param::text("prefix").says("Only names that begin with this.").example("app/");
+const FAMILY: Param = Param::new("family", Kind::Family).says("Include only events of this resource type.");
+const NAME_PREFIX: Param =
+    Param::text("prefix").says("Include only names that start with this prefix.").example("app/");

@@ -1,8 +1,8 @@
-//! ① The route tables: what is served, with which parameters, answers and problems.
+//! The route tables, which list every endpoint with its parameters, responses and errors.
 //!
-//! A row is the route and its documentation in one; see [`crate::routes::endpoint`]. A family has a file here; small ones
-//! share it: semaphores and elections are in `claims`, latches in `counters`, transactions and events in `kv`, members and
-//! `/metrics` and so on in `cluster`.
+//! Each row is both a route and its documentation; see [`crate::routes::endpoint`]. Most resource types have their own
+//! file. Semaphores and elections are in `claims`, latches in `counters`, transactions and events in `kv`, and members
+//! and the operational endpoints such as `/metrics` in `cluster`.
 
 pub mod access;
 pub mod endpoint;
@@ -26,7 +26,7 @@ mod topics;
 
 use crate::routes::endpoint::Family;
 
-/// Every family, in the order in which the document tells of them.
+/// Returns all route groups, in the order in which they are documented.
 pub fn families() -> Vec<Family> {
     vec![
         kv::family(),

@@ -1,4 +1,4 @@
-//! ① The OpenAPI 3.1 document, made from the route tables.
+//! Generates the OpenAPI 3.1 document from the route tables.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -19,20 +19,23 @@ mod schemas;
 
 use schemas::Schemas;
 
-/// Where the schema of a problem is.
+/// The reference to the `Problem` schema.
 const PROBLEM: &str = "#/components/schemas/Problem";
 
-const ABOUT: &str = "Keys, sessions and recipes of coordination, over HTTP. Any node answers.\n\nParameters are \
-    snake_case, an unknown or doubled one is refused. Durations are `500ms`, `30s`, `1h30m`; a bare number is \
-    seconds. Every failure is `application/problem+json` with a `code` for programs; each code has a page at \
-    `/problems/{code}`. A path that is not here is 404 `route_not_found`, another method 405 `method_not_allowed`.\
-    \n\nA closed cluster wants a token, a password or a client certificate. `x-right` says what an operation needs.\
-    \n\nEvery call takes the headers `traceparent` and `tracestate` of W3C Trace Context, and ignores those that are \
-    not valid. The answer to a traced call has the header `traceparent`; its problem and its events have that member.\
-    \n\nEvery response has the header `Coracle-Cluster`. If a request repeats it, a node of another cluster rejects the \
-    request with 410 `epoch_changed`.";
+const ABOUT: &str = "Coracle's HTTP API for keys, sessions and coordination recipes. Every node serves the whole API.\n\n\
+    Parameter names are snake_case. An unknown or repeated parameter is an error. Durations are written \
+    as `500ms`, `30s` or `1h30m`, and a bare number means seconds. Errors are returned as \
+    `application/problem+json` with a machine-readable `code`, which is explained at `/problems/{code}`. \
+    An unknown path returns 404 `route_not_found`, and an unsupported method 405 `method_not_allowed`.\n\n\
+    If authentication is enabled, requests need an access token, a password or a client certificate. \
+    `x-right` gives the permission that an operation requires.\n\n\
+    Every endpoint accepts the W3C Trace Context headers `traceparent` and `tracestate`, and ignores \
+    invalid values. The response to a traced request has a `traceparent` header. Its error body and the \
+    events that it causes have a `traceparent` field.\n\n\
+    Every response has the header `Coracle-Cluster`. If a request repeats it, a node of another cluster \
+    rejects the request with 410 `epoch_changed`.";
 
-/// The document as it is served, made once.
+/// Returns the OpenAPI document as JSON text, which is generated once.
 pub fn text() -> &'static str {
     static TEXT: OnceLock<String> = OnceLock::new();
     TEXT.get_or_init(|| {
@@ -42,7 +45,7 @@ pub fn text() -> &'static str {
     })
 }
 
-/// The document.
+/// Builds the OpenAPI document.
 #[must_use]
 pub fn document() -> Value {
     let families = routes::families();
@@ -85,7 +88,8 @@ pub fn document() -> Value {
     sorted(schemas.put_into(document))
 }
 
-/// Members in the order of their names, whatever a map of this build does.
+/// Sorts the fields of all objects by name, so that the output does not depend on the map type of `serde_json` in this
+/// build.
 fn sorted(value: Value) -> Value {
     match value {
         Value::Object(members) => {
@@ -98,8 +102,8 @@ fn sorted(value: Value) -> Value {
     }
 }
 
-/// `locks.acquire`, `locks.list`, `locks.get`: the words of the path, and what the method does if that is not among
-/// them.
+/// Derives an ID such as `locks.acquire`, `locks.list` or `locks.get` from the path's literal segments. A verb for the
+/// method is appended if the path has none.
 fn operation_id(row: &Endpoint, all: &[&Endpoint]) -> String {
     if !row.name.is_empty() {
         return row.name.to_owned();
@@ -125,7 +129,7 @@ fn operation_id(row: &Endpoint, all: &[&Endpoint]) -> String {
     id
 }
 
-/// Take parameters that stand in several places out of there, each under its name.
+/// Replaces parameters that occur more than once with references, and returns their definitions by name.
 fn share_parameters(paths: &mut BTreeMap<String, Map<String, Value>>) -> BTreeMap<String, Value> {
     let lists = |paths: &mut BTreeMap<String, Map<String, Value>>, see: &mut dyn FnMut(&mut Value)| {
         let operations =
@@ -139,7 +143,7 @@ fn share_parameters(paths: &mut BTreeMap<String, Map<String, Value>>) -> BTreeMa
     seen.retain(|_, (times, _)| *times > 1);
     let text = |param: &Value| param["name"].as_str().unwrap_or_default().to_owned();
     let alike = |name: &str| seen.values().filter(|(_, param)| text(param) == name).count();
-    // Names do not depend on what else is there, so that a new route changes nothing about the others.
+    // Names are derived from content, so that adding a route does not change the others.
     let name = |key: &str, param: &Value| match text(param) {
         name if alike(&name) == 1 => name,
         name => format!("{name}-{:04x}", xxhash_rust::xxh3::xxh3_64(key.as_bytes()) & 0xffff),
@@ -175,7 +179,7 @@ fn operation(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
         Body::None => {}
         Body::Value => {
             operation["requestBody"] = json!({
-                "description": "The value, as it is. Its content type is kept; a form, or none, means text if it is UTF-8.",
+                "description": "The raw value, stored with its content type. With a form type or no type, it is stored as text if it is valid UTF-8.",
                 "required": false,
                 "content": { "*/*": { "schema": {} } },
             });
@@ -194,13 +198,13 @@ fn operation(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
     operation
 }
 
-/// All parameters of a row, those of headers included.
+/// Returns all parameters of an endpoint, including their header equivalents.
 fn parameters(row: &Endpoint) -> Vec<Value> {
     let mut params = Vec::new();
     for name in row.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')) {
         let name = name.trim_start_matches('*');
         let known = |param: &&Param| param.place == Where::Path && param.name == name;
-        let plain = Param::new("name", Kind::Name).in_path().says("The name; `/` as `%2F`.");
+        let plain = Param::new("name", Kind::Name).in_path().says("The object's name. Write `/` as `%2F`.");
         params.push(shown(row.params.iter().find(known).unwrap_or(&plain), name));
     }
     for param in row.params.iter().filter(|param| param.place == Where::Query) {
@@ -210,7 +214,7 @@ fn parameters(row: &Endpoint) -> Vec<Value> {
         let with =
             if matches!(*first, "ndjson" | "sse") { row.stream.map_or("", |(_, when)| when) } else { "" };
         let mut format = json!({
-            "name": "format", "in": "query", "description": "Form of the answer, as the header `Accept` asks for it.",
+            "name": "format", "in": "query", "description": "The response format. The `Accept` header can also select it.",
             "schema": { "type": "string", "enum": row.formats }, "example": first,
         });
         if !with.is_empty() {
@@ -256,7 +260,7 @@ fn shown(param: &Param, name: &str) -> Value {
         }
         Kind::Duration(min, max) => {
             if max < Span::MAX {
-                says = format!("{says} {min} to {max}.");
+                says = format!("{says} Range: {min} to {max}.");
             }
             (
                 json!({ "type": "string", "pattern": schema::DURATION }),
@@ -289,7 +293,7 @@ fn shown(param: &Param, name: &str) -> Value {
         _ => example.into(),
     };
     if matches!(param.kind, Kind::Flag) {
-        // The bare word is a yes.
+        // A flag without a value means true.
         shown["allowEmptyValue"] = true.into();
     }
     if param.required {
@@ -326,7 +330,7 @@ fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
         if let Some(response) = responses.get_mut(&status.to_string())
             && let Some(content) = response["content"].get_mut("application/json")
         {
-            let stored = json!({ "description": "A stored value that is JSON itself." });
+            let stored = json!({ "description": "A stored value that is itself JSON." });
             content["schema"] = json!({ "anyOf": [content["schema"].take(), stored] });
         }
     }
@@ -347,7 +351,7 @@ fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
     }
     for (status, codes) in problems {
         let problem = problem(&codes);
-        // A failed check of readiness answers as well.
+        // A failed health check uses the same status as these errors.
         if let Some(good) = responses.get_mut(&status.to_string()) {
             good["content"][PROBLEM_JSON] = problem["content"][PROBLEM_JSON].clone();
             continue;
@@ -359,7 +363,7 @@ fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
     json!(responses)
 }
 
-/// The answer of one status for one of these reasons.
+/// Builds the error response for codes that share one status.
 fn problem(codes: &[Code]) -> Value {
     let meanings: Vec<_> = codes.iter().map(|code| format!("`{code}`: {}.", code.title())).collect();
     let schema = json!({ "allOf": [{ "$ref": PROBLEM }, { "properties": { "code": { "enum": codes } } }] });
@@ -373,14 +377,14 @@ fn problem(codes: &[Code]) -> Value {
     })
 }
 
-/// A good answer, still without what it carries.
+/// Builds a successful response, without its content.
 fn good(status: u16, row: &Endpoint) -> Value {
     let description = match status {
-        201 => "It is made.",
-        202 => "Not yet: it waits.",
-        304 => "Nothing is newer.",
-        503 => "A check fails.",
-        _ => "Done.",
+        201 => "Created.",
+        202 => "Accepted: the request is still waiting.",
+        304 => "Not modified.",
+        503 => "A health check failed.",
+        _ => "Success.",
     };
     let mut headers = Map::new();
     let mut header = |name: &str| {
@@ -409,14 +413,14 @@ fn headers() -> Value {
     let number = || json!({ "type": "integer", "format": "uint64", "minimum": 0 });
     json!({
         "Coracle-Cluster": header("Identifies the cluster: `CLUSTER_ID; epoch=N; incarnation=ID`. The incarnation is absent below feature level 7.", json!({ "type": "string" })),
-        "Coracle-Revision": header("The revision that the answer reflects.", number()),
-        "Coracle-Create-Revision": header("Revision of the change that made the key.", number()),
-        "Coracle-Version": header("Changes of the key since it was made.", number()),
-        "Coracle-Session": header("The session that the key lives with.", json!({ "type": "string", "pattern": schema::SESSION })),
-        "Coracle-Claim": header("The name under which the claim is written down.", json!({ "type": "string" })),
-        "Coracle-Waited": header("How long the request had waited: `valid_for` and visibility count from its sending plus this.", json!({ "type": "string" })),
-        "ETag": header("Revision of the last change, quoted.", json!({ "type": "string" })),
-        "Idempotency-Replayed": header("This is the answer of an earlier request with the same key.", json!({ "const": "true" })),
-        "Location": header("Where it is now.", json!({ "type": "string" })),
+        "Coracle-Revision": header("The revision that the response reflects.", number()),
+        "Coracle-Create-Revision": header("The revision at which the key was created.", number()),
+        "Coracle-Version": header("The number of writes to the key since it was created.", number()),
+        "Coracle-Session": header("The session that the key is attached to.", json!({ "type": "string", "pattern": schema::SESSION })),
+        "Coracle-Claim": header("The name under which the claim is recorded.", json!({ "type": "string" })),
+        "Coracle-Waited": header("How long the request waited. `valid_for` and visibility timeouts count from the time the request was sent plus this duration.", json!({ "type": "string" })),
+        "ETag": header("The revision of the last change, in quotes.", json!({ "type": "string" })),
+        "Idempotency-Replayed": header("Present if this is the stored response of an earlier request with the same idempotency key.", json!({ "const": "true" })),
+        "Location": header("The path of the created resource.", json!({ "type": "string" })),
     })
 }

@@ -1,4 +1,5 @@
-//! ① The parameters that endpoints share, each with its bounds, as documented and as tested.
+//! Defines parameters with their types and bounds, and lists those that several endpoints share. The OpenAPI document
+//! and its tests both use them.
 
 use coracle_api::Span;
 use coracle_store::limits;
@@ -6,35 +7,35 @@ use coracle_store::limits;
 use crate::ask::call::WAIT_MAX;
 use crate::forms::list::ITEMS_MAX;
 
-/// Where a parameter stands.
+/// Where a parameter is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Where {
     Query,
     Path,
 }
 
-/// What a parameter may be.
+/// The type and bounds of a parameter.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
-    /// Any text of so many bytes.
+    /// Text with a minimum and a maximum length in bytes.
     Text(usize, usize),
     /// A name: one path segment, 1 to 512 bytes, no control characters.
     Name,
     Flag,
-    /// A whole number from, to.
+    /// An unsigned integer with a minimum and a maximum.
     Number(u64, u64),
     Duration(Span, Span),
     Word(&'static [&'static str]),
-    /// The same, perhaps below zero.
+    /// A signed integer with a minimum and a maximum.
     Integer(i64, i64),
     Session,
-    /// A family that has events.
+    /// A resource type that has events.
     Family,
-    /// Text of a pattern.
+    /// Text that matches a regular expression.
     Pattern(&'static str),
 }
 
-/// One parameter.
+/// The description of one parameter.
 #[derive(Debug, Clone, Copy)]
 pub struct Param {
     pub name: &'static str,
@@ -43,11 +44,11 @@ pub struct Param {
     pub says: &'static str,
     pub required: bool,
     pub repeats: bool,
-    /// A header that says the same, and how it is written there.
+    /// The name of the equivalent header, and an example value for it.
     pub twin: Option<(&'static str, &'static str)>,
-    /// What must be asked for together with it, such as `watch=true`.
+    /// Another parameter that this one requires, such as `watch=true`.
     pub with: &'static str,
-    /// A value that is taken, for readers and for tests; empty: drawn from the kind.
+    /// A valid value, for documentation and tests. If empty, one is derived from the kind.
     pub example: &'static str,
 }
 
@@ -78,7 +79,7 @@ impl Param {
         Self::new(name, Kind::Name)
     }
 
-    /// A number from `min` on.
+    /// An unsigned integer of at least `min`.
     pub const fn number(name: &'static str, min: u64) -> Self {
         Self::new(name, Kind::Number(min, u64::MAX))
     }
@@ -141,131 +142,139 @@ const TTL_MIN: Span = Span::from_millis_saturating(*limits::TTL_MS.start());
 const TTL_MAX: Span = Span::from_millis_saturating(*limits::TTL_MS.end());
 
 pub const WAIT: Param = Param::duration("wait", Span::ZERO, WAIT_MAX)
-    .says("How long to wait for the answer to be another.")
+    .says("How long to wait for a change or a grant before responding.")
     .twin("Prefer", "wait=2");
 
-/// Freshness of a read.
+/// The consistency parameters of a read.
 pub const READ: &[Param] = &[
     Param::word("consistency", &["linearizable", "stale"])
-        .says("`stale` answers from this node without asking the leader."),
+        .says("`stale` reads this node's local state without contacting the leader."),
     Param::duration("max_stale", Span::ZERO, Span::MAX)
-        .says("How old a stale answer may be; older ones are read linearizably.")
+        .says("Maximum age of a stale read. If the node's state is older, the read is linearizable instead.")
         .with("consistency=stale"),
-    Param::number("min_revision", 0).says("Wait until this node has this revision."),
+    Param::number("min_revision", 0).says("Wait until this node has applied this revision."),
 ];
 
-/// A wait for news.
+/// The parameters of a long poll.
 pub const LONG_POLL: &[Param] = &[
     WAIT,
     Param::number("after", 0)
-        .says("The last revision seen: answered as soon as something is newer, or with 304.")
+        .says("The last revision seen. The response is sent as soon as there is a newer change, or is 304 on timeout.")
         .with("wait=0"),
 ];
 
 pub const WATCH: Param = Param::flag("watch")
-    .says("Answer with a stream of frames; the header `Accept: text/event-stream` asks for one, too.");
-/// `after` of an endpoint that watches.
+    .says("Respond with a stream of frames. The header `Accept: text/event-stream` has the same effect.");
+/// `after` for an endpoint that supports watches.
 pub const AFTER_FRAMES: Param = Param::number("after", 0)
-    .says("The last revision seen: the stream begins behind it.")
+    .says("The last revision seen. The stream starts after it.")
     .twin("Last-Event-ID", "41")
     .with("watch=true");
-/// `after` of an endpoint that waits or watches.
+/// `after` for an endpoint that supports both long polls and watches.
 pub const AFTER_OF_BOTH: Param = Param::number("after", 0)
     .says(
-        "The last revision seen. With `wait`: answered as soon as something is newer, or with 304. With \
-           `watch=true`: the stream begins behind it.",
+        "The last revision seen. With `wait`, the response is sent as soon as there is a newer change, or is \
+            304 on timeout. With `watch=true`, the stream starts after it.",
     )
     .twin("Last-Event-ID", "41")
     .with("wait=0");
 
-/// What goes with a watch.
+/// The parameters of a watch.
 pub const WATCHING: &[Param] = &[
     AFTER_FRAMES,
-    Param::flag("initial").says("`false`: no snapshot.").with("watch=true"),
+    Param::flag("initial").says("`false` omits the initial snapshot.").with("watch=true"),
     Param::duration("heartbeat", SECOND, WAIT_MAX)
-        .says("A `progress` frame at least so often.")
+        .says("The longest silence before the server sends a `progress` frame.")
         .with("watch=true"),
     Param::word("on_gap", &["snapshot", "error"])
-        .says("`error`: 410 if `after` is compacted, instead of a `gap` and a snapshot. `snapshot`: no 410 even if it is of before a restore.")
+        .says(
+            "What to do if `after` is compacted. `error` returns 410. `snapshot` sends a `gap` frame and a \
+            snapshot, even if `after` is from before a restore.",
+        )
         .with("watch=true"),
-    Param::number("limit", 1).says("The stream ends after so many frames.").with("watch=true"),
+    Param::number("limit", 1).says("End the stream after this many frames.").with("watch=true"),
 ];
 
-pub const LIMIT: Param =
-    Param::new("limit", Kind::Number(1, ITEMS_MAX)).says("Items of a page; 100 if not given.");
-pub const LIMIT_OF_BOTH: Param = Param::number("limit", 1)
-    .says("Items of a page, 1 to 1000, 100 if not given; of a watch the frames after which it ends.");
-pub const REVISION: Param = Param::number("revision", 0).says("As of this revision.");
-pub const CURSOR: Param = Param::text("cursor").says("`next_cursor` of the page before.");
+pub const LIMIT: Param = Param::new("limit", Kind::Number(1, ITEMS_MAX))
+    .says("Maximum number of items in a page. Defaults to 100.");
+pub const LIMIT_OF_BOTH: Param = Param::number("limit", 1).says(
+    "Maximum number of items in a page, from 1 to 1000. Defaults to 100. For a watch, the number of \
+        frames after which the stream ends.",
+);
+pub const REVISION: Param = Param::number("revision", 0).says("Read the state as of this revision.");
+pub const CURSOR: Param = Param::text("cursor").says("The `next_cursor` of the previous page.");
 
 pub const ON_DISCONNECT: Param = Param::word("on_disconnect", &["grace", "expire"])
-    .says("`expire`: when the connection closes the session ends at once, not after its ttl.")
+    .says("`expire` ends the session as soon as the connection closes, instead of after its TTL.")
     .with("hold=true");
 pub const SESSION: Param = Param::session("session").says("The session that holds the claim.").required();
 
 pub const TTL: Param =
-    Param::duration("ttl", TTL_MIN, TTL_MAX).says("It lives with a session of its own, of this lifetime.");
+    Param::duration("ttl", TTL_MIN, TTL_MAX).says("Attach to a new private session with this TTL.");
 pub const HOLD: Param =
-    Param::flag("hold").says("The answer is a stream; it lives as long as the connection, then for the ttl.");
+    Param::flag("hold").says("Respond with a stream that keeps the session alive while the connection is open, and for one TTL after that.");
 
-/// What a claim lives with.
+/// The parameters that set the lifetime of a claim.
 pub const TRIO: &[Param] = &[
-    Param::session("session").says("It lives with this session. One of `session`, `ttl`, `hold=true`."),
+    Param::session("session").says("Attach to this session. An alternative to `ttl` and `hold=true`."),
     TTL,
     HOLD,
     ON_DISCONNECT,
 ];
 
 pub const KEEP: Param =
-    Param::flag("keep").says("When the wait is over: 202 and a place in the line, not 409.").with("ttl=1m");
-pub const NOTE: Param =
-    Param::new("note", Kind::Text(0, limits::NAME_BYTES)).says("What it is for, for who reads the line.");
+    Param::flag("keep").says("If the wait times out, return 202 and keep the position in the wait queue, instead of returning 409.").with("ttl=1m");
+pub const NOTE: Param = Param::new("note", Kind::Text(0, limits::NAME_BYTES))
+    .says("Free-form description of this claim, visible to clients that inspect the object.");
 pub const OWNER: Param =
-    Param::new("owner", Kind::Text(0, limits::NAME_BYTES)).says("Who it is, for people.");
+    Param::new("owner", Kind::Text(0, limits::NAME_BYTES)).says("Human-readable name of the client.");
 pub const MERGE: Param = Param::flag("merge")
-    .says("Settings that the body leaves out stay as they were when the request came; otherwise they get their defaults.");
-pub const REASON: Param =
-    Param::new("reason", Kind::Text(0, limits::NAME_BYTES)).says("Why, for the events.").example("stuck");
-pub const TO: Param = Param::session("to").says("The session that gets it.").required();
-pub const PREFIX: Param = Param::text("prefix").says("Only names that begin with this.").example("app/");
-/// Of a deletion of many.
-pub const ALL: Param = Param::flag("all").says("An empty prefix means all of them, and needs this.");
+    .says("Keep the values that omitted settings had when the request arrived. Otherwise they are reset to their defaults.");
+pub const REASON: Param = Param::new("reason", Kind::Text(0, limits::NAME_BYTES))
+    .says("Free-form explanation, which is included in the events.")
+    .example("stuck");
+pub const TO: Param = Param::session("to").says("The session to transfer to.").required();
+pub const PREFIX: Param =
+    Param::text("prefix").says("Include only names that start with this prefix.").example("app/");
+/// Confirms a bulk delete with an empty prefix.
+pub const ALL: Param = Param::flag("all").says("Confirms that an empty prefix should delete all objects.");
 
 /// Conditions on the revision of one object.
 pub const IF_MATCH: Param =
     Param::new("if_match", Kind::Pattern(r#"^(\*|(W/)?"?[0-9]+"?(, *(W/)?"?[0-9]+"?)*)$"#))
-        .says("Only if the key has this revision; `*`: only if it exists.")
+        .says("Proceed only if the object is at this revision. `*` requires only that it exists.")
         .twin("If-Match", "\"41\"")
         .example("*");
 pub const IF_NONE_MATCH: Param =
     Param::new("if_none_match", Kind::Pattern(r#"^(\*|(W/)?"?[0-9]+"?(, *(W/)?"?[0-9]+"?)*)$"#))
-        .says("304 if the key still has this revision.")
+        .says("Return 304 if the key is still at this revision.")
         .twin("If-None-Match", "\"41\"")
         .example("0");
 pub const IF_ABSENT: Param = Param::word("if_none_match", &["*"])
-    .says("`*`: only if the key does not exist.")
+    .says("With `*`, proceed only if the object does not exist.")
     .twin("If-None-Match", "*");
 
-/// What goes with every change.
+/// The parameters that every write accepts.
 pub const CHANGE: &[Param] = &[
     Param::new("if_held", Kind::Pattern("^[a-z]+/.+; *token=\"?[0-9]+\"?$"))
-        .says("Only if this claim is current: `locks/NAME; token=N`. May repeat.")
+        .says("Apply the write only if this claim is still held, written as `locks/NAME; token=N`. Can be repeated.")
         .repeats()
         .twin("If-Held", "locks/deploy; token=811")
         .example("locks/deploy; token=811"),
     Param::new("idempotency_key", Kind::Text(1, limits::IDEMPOTENCY_KEY_BYTES))
-        .says("A name for this request: for an hour a repetition is answered with the first result.")
+        .says("A unique ID for this request. For one hour, a retry with the same ID returns the first result.")
         .twin("Idempotency-Key", "4f2a"),
 ];
 
 pub const CLAIM_NAME: Param = Param::new("claim", Kind::Pattern("^[!-~]{1,255}$"))
-    .says("With `session`: a name for this one claim, such as a UUID, the same from its first request to its release.")
+    .says("A name for this claim, such as a UUID. Use the same name from the first request until the release. Requires `session`.")
     .twin("Coracle-Claim", "7c1e")
     .with("session=7587d8aa00000001")
     .example("7c1e");
 
-/// A claim that is held: whose, and which grant of it.
-pub const CLAIM: &[Param] = &[SESSION, Param::number("token", 1).says("Only the grant with this token.")];
+/// The parameters that identify a hold: its session and, optionally, its fencing token.
+pub const CLAIM: &[Param] =
+    &[SESSION, Param::number("token", 1).says("Proceed only if the hold has this fencing token.")];
 
 /// A session in the path.
-pub const SESSION_ID: Param = Param::session("id").says("The session.").in_path();
+pub const SESSION_ID: Param = Param::session("id").says("The session's ID.").in_path();

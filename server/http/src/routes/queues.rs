@@ -1,4 +1,4 @@
-//! The rows of queues.
+//! The routes for queues.
 
 use coracle_api::Code::{
     CursorExpired, FenceStale, MessageNotFound, NotConsumer, QueueFull, QueueKindMismatch, QueueNotEmpty,
@@ -18,50 +18,56 @@ const LONGEST: Span = Span::from_millis_saturating(SPAN.0);
 const SHORTEST: Span = Span::from_millis_saturating(VISIBILITY.0);
 
 const SEND: &[Param] = &[
-    Param::new("priority", Kind::Number(0, 9)).says("The highest first; in queues of kind `priority`."),
-    Param::name("group").says("At most one message of a group is in flight."),
-    Param::duration("delay", Span::ZERO, LONGEST).says("Not before this."),
+    Param::new("priority", Kind::Number(0, 9)).says("In a queue of kind `priority`, messages with a higher priority are delivered first."),
+    Param::name("group").says("The message group. At most one message of a group is in flight at a time."),
+    Param::duration("delay", Span::ZERO, LONGEST).says("Do not deliver the message before this much time has passed."),
     Param::duration("ttl", Span::ZERO, LONGEST)
-        .says("Not later than this. In a barrier queue: it goes with a session of its own, of this lifetime.")
+        .says("The message expires after this time. In a barrier queue, the item is instead attached to a private session with this TTL.")
         .example("1h"),
-    Param::name("dedup_id").says("Sent again within the queue's window it is the same message."),
-    Param::name("id").says("The producer's name of an item of a barrier queue: once a generation."),
-    Param::session("session").says("Withdraws the item of a barrier queue if it ends before the release."),
+    Param::name("dedup_id").says("A message with the same ID within the queue's `dedup_window` is treated as a duplicate."),
+    Param::name("id").says("The producer's ID for an item in a barrier queue, which counts once per generation."),
+    Param::session("session").says("In a barrier queue, withdraw the item if this session ends before the release."),
     HOLD,
     ON_DISCONNECT,
-    Param::flag("batch").says("The body is `{\"items\":[..]}`: all of them or none, one behind the other."),
+    Param::flag("batch").says("The body is a batch, `{\"items\":[..]}`, which is added atomically and in order."),
     WAIT,
 ];
 const RECEIVING: &[Param] = &[
-    Param::new("max", Kind::Number(1, RECEIVE as u64)).says("Messages at most; 1 if not given."),
+    Param::new("max", Kind::Number(1, RECEIVE as u64)).says("Maximum number of messages. Defaults to 1."),
     Param::duration("visibility", SHORTEST, LONGEST)
-        .says("Until they are visible again, if not settled before."),
-    Param::flag("ack").says("They are gone when they are delivered: at most once."),
-    Param::number("after", 0).says("The generation seen last, in a barrier queue with `delivery=broadcast`."),
-    Param::text("acks").says("Receipts to acknowledge in the same entry.").repeats().example("r1:812-0.830"),
+        .says("The visibility timeout, after which messages that were not settled can be delivered again."),
+    Param::flag("ack").says("Acknowledge the messages on delivery, for at-most-once processing."),
+    Param::number("after", 0).says("The last generation seen, in a barrier queue with `delivery=broadcast`."),
+    Param::text("acks")
+        .says("Receipts to acknowledge in the same log entry.")
+        .repeats()
+        .example("r1:812-0.830"),
     WAIT,
 ];
-const RECEIPT: Param =
-    Param::text("receipt").says("Of a delivery; or `{\"receipts\":[..]}`.").repeats().example("r1:812-0.830");
+const RECEIPT: Param = Param::text("receipt")
+    .says("The receipt of a delivery. Receipts can also be sent in the body, as `{\"receipts\":[..]}`.")
+    .repeats()
+    .example("r1:812-0.830");
 const NACK: &[Param] = &[
     RECEIPT,
     Param::duration("delay", Span::ZERO, LONGEST)
-        .says("Not ready before this, instead of the queue's back-off."),
-    Param::flag("count").says("`false`: the delivery does not count."),
-    Param::flag("fatal").says("To the dead letters at once."),
+        .says("Delay before redelivery, instead of the queue's backoff."),
+    Param::flag("count").says("With `false`, this delivery does not count toward `max_deliveries`."),
+    Param::flag("fatal").says("Move the message to the dead-letter queue immediately."),
     REASON,
 ];
 const ID: Param =
-    Param::new("id", Kind::Pattern("^[0-9]+-[0-9]+$")).says("The message.").in_path().example("812-0");
+    Param::new("id", Kind::Pattern("^[0-9]+-[0-9]+$")).says("The message's ID.").in_path().example("812-0");
 const STATE: Param = Param::word("state", &["ready", "blocked", "delayed", "in_flight", "held", "dead"])
-    .says("Only these: `ready` in the order of delivery, `dead` those of the dead letter queue.");
-const TOKEN: Param = Param::number("token", 1).says("Of the claim that `barrier.guard` names.");
+    .says("Include only messages in this state. `ready` lists them in delivery order, and `dead` lists the dead-letter queue.");
+const TOKEN: Param =
+    Param::number("token", 1).says("The fencing token of the claim named in `barrier.guard`.");
 
 pub fn family() -> Family {
     Family {
         name: "Queues",
-        says: "Messages in order, assigned by the server to whoever has waited longest, settled by receipt. Barrier \
-               queues hold them until a condition holds, then release all at once.",
+        says: "Ordered messages, delivered to the receiver that has waited longest and acknowledged by receipt. A \
+            barrier queue holds its messages until a condition is met, then releases them together.",
         rows: rows(),
     }
 }
@@ -71,54 +77,54 @@ fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/queues", queues::list).says("List queues.")
             .takes(&[PREFIX]).pages().waits().watches::<Queue>().answers::<Page<Queue>>(200).problems(&[CursorExpired]),
-        get("/v1/queues/{name}", queues::show).says("How a queue is configured, what is in it, who waits.")
+        get("/v1/queues/{name}", queues::show).says("Get a queue's configuration, message counts and waiting receivers.")
             .waits().watches::<Queue>().answers::<Queue>(200).problems(&[QueueNotFound]),
         put("/v1/queues/{name}", queues::configure).says("Configure a queue.")
             .json::<QueueConfig>().sample(r#"{"visibility":"1m","max_deliveries":3}"#).changes()
             .answers::<Queue>(200).answers::<Queue>(201).problems(&[QueueNotEmpty, QueueKindMismatch]),
         delete("/v1/queues/{name}", queues::delete).says("Delete a queue with all its messages.")
             .changes().answers::<Deleted>(200).problems(&[QueueNotFound, QueueNotEmpty]),
-        get("/v1/queues/{name}/messages", queues::messages).says("Look at messages, without effect.")
-            .takes(&[STATE, Param::number("generation", 1).says("Items of this generation of a barrier queue, in their order.")])
-            .more("In a watch with `state` an event says that a message `entered` it or `left` it.")
+        get("/v1/queues/{name}/messages", queues::messages).says("List messages without receiving them.")
+            .takes(&[STATE, Param::number("generation", 1).says("Include only the items of this generation of a barrier queue, in order.")])
+            .more("In a watch with `state`, events report that a message `entered` or `left` that state.")
             .pages().waits().watches::<Message>().answers::<Page<Message>>(200).problems(&[CursorExpired]),
-        post("/v1/queues/{name}/messages", queues::send).says("Send a message: the body is the value.")
-            .more("202: with `wait` in a barrier queue with `delivery=self`, the item is in and its turn has not come.")
+        post("/v1/queues/{name}/messages", queues::send).says("Send the body as a message.")
+            .more("With `wait` in a barrier queue with `delivery=self`, 202 means that the item was added but its turn has not come.")
             .takes(SEND).value().sample(r#"{"items":[{"value":"hello"}]}"#).changes().answers::<Sent>(200).answers::<SentOneOrMany>(201).answers::<Sent>(202).streams::<HoldFrame>("hold=true")
             .problems(&[QueueFull, QueueKindMismatch, SessionExpired, MessageNotFound, UnsupportedMediaType]),
-        get("/v1/queues/{name}/messages/{id}", queues::message).says("Look at one message.")
+        get("/v1/queues/{name}/messages/{id}", queues::message).says("Get one message without receiving it.")
             .takes(&[ID]).waits().watches::<Message>().answers::<Message>(200).problems(&[MessageNotFound]),
-        delete("/v1/queues/{name}/messages/{id}", queues::remove).says("Take one message out, whatever its state.")
+        delete("/v1/queues/{name}/messages/{id}", queues::remove).says("Delete one message, in any state.")
             .takes(&[ID]).changes().answers::<Deleted>(200).problems(&[MessageNotFound]),
-        post("/v1/queues/{name}/receive", queues::receive).says("Receive messages, or wait for them in line.")
-            .more("With a session the delivery lasts as long as the session. 204: `format=raw`, and there is nothing.")
+        post("/v1/queues/{name}/receive", queues::receive).says("Receive messages, or wait for them.")
+            .more("With a session, the delivery lasts as long as the session. With `format=raw`, 204 means that there is no message.")
             .takes(RECEIVING).trio().formats(&["json", "raw"]).changes()
             .answers::<Received>(200).answers_with(200, Content::Value).answers_with(204, Content::None).streams::<HoldFrame>("hold=true")
             .problems(&[SessionRequired, SessionExpired, TooManyWaiters, QueueKindMismatch]),
-        post("/v1/queues/{name}/ack", queues::ack).says("Acknowledge deliveries: their messages are done.")
+        post("/v1/queues/{name}/ack", queues::ack).says("Acknowledge deliveries, which removes their messages.")
             .takes(&[RECEIPT]).needs("receipt=r1:812-0.830").json::<Receipts>().changes().answers::<SettledMany>(200).problems(&[ReceiptStale]),
-        post("/v1/queues/{name}/nack", queues::nack).says("Give deliveries back: now, later, or to the dead letters.")
+        post("/v1/queues/{name}/nack", queues::nack).says("Requeue deliveries now or later, or move them to the dead-letter queue.")
             .takes(NACK).needs("receipt=r1:812-0.830").json::<Receipts>().changes().answers::<SettledMany>(200).problems(&[ReceiptStale]),
-        post("/v1/queues/{name}/renew", queues::renew).says("Let the visibility of deliveries begin anew.")
-            .takes(&[RECEIPT, Param::duration("visibility", SHORTEST, LONGEST).says("Instead of the queue's.")])
+        post("/v1/queues/{name}/renew", queues::renew).says("Restart the visibility timeout of deliveries.")
+            .takes(&[RECEIPT, Param::duration("visibility", SHORTEST, LONGEST).says("The new visibility timeout, instead of the queue's.")])
             .needs("receipt=r1:812-0.830").json::<Receipts>().changes().answers::<SettledMany>(200).problems(&[ReceiptStale]),
-        post("/v1/queues/{name}/purge", queues::purge).says("Remove what waits; what was sent before the request.")
-            .takes(&[Param::flag("in_flight").says("Also what is in flight.")]).changes().answers::<Count>(200),
-        post("/v1/queues/{name}/redrive", queues::redrive).says("Bring dead letters back to the queues they died in.")
+        post("/v1/queues/{name}/purge", queues::purge).says("Delete the waiting messages that were sent before this request.")
+            .takes(&[Param::flag("in_flight").says("Also delete messages that are in flight.")]).changes().answers::<Count>(200),
+        post("/v1/queues/{name}/redrive", queues::redrive).says("Move dead letters back to their original queues.")
             .takes(&[
-                Param::name("to").says("To this queue instead."),
-                Param::new("rate", Kind::Number(1, 100_000)).says("So many a second."),
-                Param::number("limit", 1).says("So many at most."),
+                Param::name("to").says("Move them to this queue instead."),
+                Param::new("rate", Kind::Number(1, 100_000)).says("Maximum number of messages per second."),
+                Param::number("limit", 1).says("Maximum number of messages to move."),
             ]).changes().answers::<Count>(200).problems(&[QueueNotFound]),
-        post("/v1/queues/{name}/open", queues::open).says("Go on delivering; or signal or release what fills in a barrier queue.")
-            .takes(&[Param::name("signal").says("What the generation waits for.").example("go"), Param::flag("now").says("Release it now, whatever its conditions say."), TOKEN.with("now=true")])
+        post("/v1/queues/{name}/open", queues::open).says("Resume delivery, or signal or release the filling generation of a barrier queue.")
+            .takes(&[Param::name("signal").says("The signal to send to the filling generation.").example("go"), Param::flag("now").says("Release the filling generation now, regardless of its conditions."), TOKEN.with("now=true")])
             .changes().answers::<Controlled>(200).problems(&[QueueKindMismatch, FenceStale]),
-        post("/v1/queues/{name}/close", queues::close).says("Take messages, but deliver none.")
+        post("/v1/queues/{name}/close", queues::close).says("Pause delivery while still accepting messages.")
             .changes().answers::<Controlled>(200),
-        post("/v1/queues/{name}/break", queues::break_generation).says("End the generation that fills, without releasing it.")
-            .takes(&[REASON, TOKEN, Param::word("items", &["carry_over", "dead_letter", "drop"]).says("What becomes of its items.")])
+        post("/v1/queues/{name}/break", queues::break_generation).says("End the filling generation without releasing it.")
+            .takes(&[REASON, TOKEN, Param::word("items", &["carry_over", "dead_letter", "drop"]).says("What to do with the generation's items.")])
             .changes().answers::<Controlled>(200).problems(&[QueueKindMismatch, FenceStale]),
-        post("/v1/queues/{name}/transfer", queues::transfer).says("Make another session the one consumer.")
+        post("/v1/queues/{name}/transfer", queues::transfer).says("Make another session the single active consumer.")
             .takes(&[SESSION, TO]).changes().answers::<Consuming>(200).problems(&[NotConsumer, SessionExpired]),
     ]
 }

@@ -1,4 +1,4 @@
-//! ① Where a path and a method lead: found in the rows of [`routes`], made once.
+//! Maps a method and a path to a handler. The lookup table is built once from the rows in [`routes`].
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,17 +15,17 @@ use crate::routes::params::Where;
 use crate::say::problem::{Answer, Refused};
 use crate::{keys, routes};
 
-/// What answers a call.
+/// A type-erased request handler.
 pub type Handler = Box<dyn Fn(Call) -> Handled + Send + Sync>;
 
-/// An answer under way. In a box, because hyper keeps its place for as long as the connection lives, and most of them
-/// are idle.
+/// A running handler. It is boxed because hyper keeps the memory of its future for the lifetime of the connection, and
+/// most connections are idle.
 pub type Handled = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
-/// Keys, whose paths are names: the label of all of them, and where they lead.
+/// The path prefix of all keys, which is also their route label. Keys bypass the lookup table.
 const KEYS: &str = "/v1/kv";
 
-/// One method of one path.
+/// The handler and required permission for one method of one path.
 pub struct Way {
     pub method: Method,
     pub route: &'static str,
@@ -38,12 +38,14 @@ impl Way {
         Self { access: Access::of(&method, route), method, route, handler }
     }
 
-    /// Whether its answer shows the state, and not what the log has judged.
+    /// Whether the response exposes state directly, as opposed to the result of a write that the state machine
+    /// authorized.
     pub fn reads(&self) -> bool {
         self.method.is_safe() || self.route.ends_with("/await") || self.access == Access::Session(Use::Renew)
     }
 
-    /// What gives resources back or keeps them alive is always taken, and so is what operators look at.
+    /// Whether the request is exempt from load limits. That applies to requests that release or renew resources, and to
+    /// the endpoints that operators use for monitoring.
     pub fn frees(&self) -> bool {
         self.method == Method::DELETE
             || ["/renew", "/hold", "/purge", "/release", "/resign", "/leave", "/ack", "/nack", "/logout"]
@@ -52,7 +54,8 @@ impl Way {
             || matches!(self.route, "/" | "/livez" | "/readyz" | "/metrics" | "/version" | "/v1/cluster")
     }
 
-    /// Programs configure and purge objects all day: that goes only into a file of its own.
+    /// Whether requests are written to the audit log. Applications configure and purge objects routinely, so those
+    /// requests are audited only if the audit log has its own file.
     pub fn is_audited(&self, app: &App) -> bool {
         match self.access {
             Access::Admin | Access::Privilege(_) => !self.method.is_safe() || self.route == "/v1/snapshot",
@@ -73,16 +76,16 @@ struct Route {
     parameters: Vec<(Method, &'static str)>,
 }
 
-/// Where a request goes, and the route it is counted under: never a name that a client chose.
+/// Routes a request. Also returns the route label for metrics, which never contains a client-chosen name.
 ///
 /// # Errors
-/// `route_not_found`, `method_not_allowed`: as its answer, under the route of the path.
+/// The second element is `route_not_found` or `method_not_allowed` if there is no handler.
 pub fn lead(method: &Method, path: &str) -> (&'static str, Answer<&'static Way>) {
     if is_key(path) {
         return (KEYS, Ok(keys(method)));
     }
     let Ok(found) = table().at(path) else {
-        let detail = format!("there is nothing at this path path={path:?}");
+        let detail = format!("no endpoint at this path; see /docs for the API reference path={path:?}");
         return ("other", Err(Problem::new(Code::RouteNotFound, detail).into()));
     };
     let Route { path, methods, .. } = found.value;
@@ -91,13 +94,13 @@ pub fn lead(method: &Method, path: &str) -> (&'static str, Answer<&'static Way>)
     (path, taken.ok_or_else(|| no_method(method, path, methods)))
 }
 
-/// The names of what a request may have in its query.
+/// Returns the names of the query parameters that an endpoint accepts.
 pub fn parameters(method: &Method, path: &str) -> Vec<&'static str> {
     let all = table().at(path).map_or(&[][..], |found| &found.value.parameters);
     all.iter().filter(|(of, _)| of == method).map(|(_, name)| *name).collect()
 }
 
-/// Their handler itself refuses other methods.
+/// Returns the route for a key request. Unknown methods get the POST route, whose handler rejects them.
 fn keys(method: &Method) -> &'static Way {
     static WAYS: OnceLock<[Way; 5]> = OnceLock::new();
     let way = |method| Way::new(method, KEYS, Box::new(|call| Box::pin(keys::serve(call))));
@@ -113,7 +116,7 @@ fn no_method(method: &Method, path: &str, methods: &[Way]) -> Refused {
     {
         allowed.insert(get + 1, "HEAD");
     }
-    let detail = format!("the path does not take this method method={method} path={path}");
+    let detail = format!("this path does not support the method method={method} path={path}");
     Problem::new(Code::MethodNotAllowed, detail).with("allowed", allowed.join(", ")).into()
 }
 
@@ -136,7 +139,7 @@ fn table() -> &'static matchit::Router<Route> {
         }
         let mut table = matchit::Router::new();
         for path in paths {
-            table.insert(path.path, path).expect("no two rows claim one path in different words");
+            table.insert(path.path, path).expect("route paths must not conflict");
         }
         table
     })

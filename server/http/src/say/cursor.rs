@@ -1,4 +1,4 @@
-//! Cursors: where a list goes on, and at which revision; opaque to clients.
+//! Encodes list cursors, which record where a list continues and at which revision. They are opaque to clients.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -10,14 +10,14 @@ use crate::say::problem::{Answer, Refused, bad_query};
 const FORMAT: u8 = 1;
 const HEAD: usize = 1 + 8 + 8 + 4;
 
-/// The end of one page.
+/// The position at the end of a page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor {
-    /// Revision of the whole list.
+    /// The revision at which all pages of the list are read.
     pub revision: Revision,
-    /// Hash of the parameters: a cursor goes on with the list it came from, and no other.
+    /// Hash of the list's parameters, so that the cursor works only for the list it came from.
     pub list: u64,
-    /// Last name of the page before.
+    /// The last name on the previous page.
     pub last: Vec<u8>,
 }
 
@@ -34,9 +34,10 @@ impl Cursor {
     }
 
     /// # Errors
-    /// Not a cursor, or one of another list.
+    /// Fails if `text` is not a cursor, or belongs to a different list.
     pub fn decode(text: &str, list: u64) -> Answer<Self> {
-        let forged = || bad_query("cursor", "not a cursor of this server");
+        let forged =
+            || bad_query("cursor", "invalid cursor; pass the next_cursor of the previous page unchanged");
         if text.len() > 2048 {
             return Err(forged());
         }
@@ -51,22 +52,22 @@ impl Cursor {
         if cursor.list == list {
             Ok(cursor)
         } else {
-            Err(bad_query("cursor", "of a list with other parameters"))
+            Err(bad_query("cursor", "the cursor belongs to a list with other parameters"))
         }
     }
 }
 
-/// The revision of the list is no longer kept.
+/// Builds the error for a cursor whose revision has been compacted.
 pub fn expired(oldest: Revision) -> Refused {
     Problem::new(
         Code::CursorExpired,
-        format!("the list's revision is compacted, begin again compact_revision={oldest}"),
+        format!("the cursor's revision has been compacted; restart the list without a cursor compact_revision={oldest}"),
     )
     .with("compact_revision", oldest.0)
     .into()
 }
 
-/// Hash of what makes a list the same list.
+/// Hashes the parameters that identify a list.
 pub fn list_hash(parts: &[&[u8]]) -> u64 {
     let mut hasher = xxhash_rust::xxh3::Xxh3::new();
     for part in parts {
@@ -76,7 +77,7 @@ pub fn list_hash(parts: &[&[u8]]) -> u64 {
     hasher.digest()
 }
 
-/// Against accidents, not against forgers: a cursor grants nothing.
+/// Detects accidental corruption. Forgery is harmless, because a cursor grants no access.
 fn checksum(bytes: &[u8]) -> [u8; 4] {
     let hash = xxhash_rust::xxh3::xxh3_64(bytes).to_be_bytes();
     [hash[0], hash[1], hash[2], hash[3]]

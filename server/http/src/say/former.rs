@@ -1,6 +1,8 @@
-//! ⑦ Answers for former builds of the Rust client and the command line, which know neither `exact_base64` nor folded names.
+//! Adapts responses for legacy builds of the Rust client and the CLI, which support neither `exact_base64` nor
+//! normalized names.
 //!
-//! They take `value` for the stored bytes, so a JSON file reaches them as `value_base64`.
+//! These clients treat `value` as the stored bytes, so a JSON value with different exact bytes is sent to them as
+//! `value_base64`.
 
 use bytes::{Bytes, BytesMut};
 use coracle_app::unsent::Packed;
@@ -14,17 +16,17 @@ use crate::say::respond;
 const VALUE: &str = ",\"value\":";
 const EXACT: &str = ",\"exact_base64\":";
 
-/// Whether a request is of such a client.
+/// Whether the request comes from a legacy client.
 pub fn asks(headers: &HeaderMap) -> bool {
     headers.get(header::USER_AGENT).is_some_and(|agent| agent == "coracle-client/0.1.0")
 }
 
-/// An answer as it reads them.
+/// Rewrites a response, which may be deferred or streamed, for a legacy client.
 pub fn answer(mut response: Response) -> Response {
     if let Some(pending) = respond::pending(&mut response) {
         return respond::later(async move { pending.await.map(answer) });
     }
-    // A bare value, which is the user's whatever it looks like.
+    // This header marks a raw value, which must not be changed even if it looks like an API response.
     if response.headers().contains_key(header::CONTENT_SECURITY_POLICY) {
         return response;
     }
@@ -42,7 +44,7 @@ pub fn answer(mut response: Response) -> Response {
                 begun.extend_from_slice(&piece);
                 let whole = end.map(|end| begun.split_to(end).freeze());
                 if begun.is_empty() {
-                    // A quiet stream shall not keep the room of its largest frame.
+                    // An idle stream must not keep the buffer of its largest frame.
                     begun = BytesMut::new();
                 }
                 std::future::ready(Ok(whole.map(|json| in_base64(&json).unwrap_or(json))))
@@ -52,14 +54,14 @@ pub fn answer(mut response: Response) -> Response {
     })
 }
 
-/// With `value_base64` for each `value` that has `exact_base64`; `None` if nothing is to change.
+/// Replaces each pair of `value` and `exact_base64` with `value_base64`. Returns `None` if nothing needs to change.
 fn in_base64(json: &[u8]) -> Option<Bytes> {
     let mut rest = std::str::from_utf8(json).ok().filter(|text| text.contains(EXACT))?;
     // The parser rejects the raw control characters of a packed body, so it reads a copy without them.
     let blanked: Vec<u8> = json.iter().map(|byte| b' '.max(*byte)).collect();
     let mut out = String::with_capacity(rest.len());
     while let Some((before, from_value)) = rest.split_once(VALUE) {
-        // Passed over as a whole: it may have such members itself.
+        // Skip the value as a whole, because it may contain fields with the same names.
         let from = json.len() - from_value.len();
         let mut reader = serde_json::Deserializer::from_slice(&blanked[from..]).into_iter::<IgnoredAny>();
         reader.next()?.ok()?;

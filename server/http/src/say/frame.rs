@@ -1,4 +1,4 @@
-//! ⑦ Frames of streams, as lines of JSON or as server-sent events.
+//! Serializes stream frames and their events, as newline-delimited JSON or as server-sent events.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use http::{HeaderName, HeaderValue, header};
 use crate::door::message::{Body, Response};
 use crate::say::{json, wire};
 
-/// A buffer of finished frames in one of the two forms.
+/// A buffer of finished frames in either of the two formats.
 pub struct Frames {
     sse: bool,
     out: Vec<u8>,
-    /// In place of `out`: frames that others send, too.
+    /// Frames shared with other streams, sent instead of `out`.
     shared: Option<Bytes>,
-    /// The frame being written, and where its JSON begins.
+    /// The type, resume revision and JSON of the frame being written.
     kind: &'static str,
     revision: Option<Revision>,
     body: Vec<u8>,
@@ -31,7 +31,8 @@ impl Frames {
         Self { sse, out, shared: None, kind: "", revision: None, body: Vec::new() }
     }
 
-    /// Begin a frame; `revision` is where a reader of it goes on, if it may.
+    /// Starts a frame and returns its open JSON object. `revision` is where a client can resume after this frame, if it
+    /// can.
     pub fn begin(&mut self, kind: &'static str, revision: Option<Revision>) -> &mut Vec<u8> {
         self.kind = kind;
         self.revision = revision;
@@ -42,10 +43,10 @@ impl Frames {
         &mut self.body
     }
 
-    /// Finish the frame: its JSON object is closed here.
+    /// Closes the frame's JSON object and appends the frame to the buffer.
     pub fn end(&mut self) {
         self.body.push(b'}');
-        // Growing step by step would take twice the room of a large frame.
+        // Incremental growth would double the memory of a large frame.
         self.out.reserve(self.body.len() + 80);
         if self.sse {
             self.out.extend_from_slice(b"event: ");
@@ -63,7 +64,7 @@ impl Frames {
         }
     }
 
-    /// A frame with a revision and nothing else: `synced`, `progress`, `lagged`.
+    /// Writes a frame that has only a revision: `synced`, `progress` or `lagged`.
     pub fn mark(&mut self, kind: &'static str, revision: Revision) {
         json::number_member(self.begin(kind, Some(revision)), "revision", revision.0);
         self.end();
@@ -93,7 +94,7 @@ impl Frames {
         self.end();
     }
 
-    /// A frame made of a serialisable object that has its own `type`.
+    /// Writes a frame from a serializable object that has its own `type` field.
     pub fn object(&mut self, kind: &'static str, object: &impl serde::Serialize) {
         self.kind = kind;
         self.revision = None;
@@ -147,21 +148,22 @@ impl Frames {
         self.sse
     }
 
-    /// Frames that were made for somebody else; there must be no others.
+    /// Uses frames that were built for another stream. The buffer must be empty.
     pub fn put(&mut self, frames: Bytes) {
         self.shared = Some(frames);
     }
 
-    /// What is finished, for others to [`put`](Self::put).
+    /// Returns the finished frames, while keeping them, so that other streams can [`put_shared`](Self::put_shared)
+    /// them.
     pub fn share(&mut self) -> Bytes {
         let frames = self.take();
         self.put(frames.clone());
         frames
     }
 
-    /// The finished frames so far.
+    /// Removes and returns the finished frames.
     pub fn take(&mut self) -> Bytes {
-        // A stream may be silent for long after a large frame.
+        // Free a large buffer, because the stream may now be idle for a long time.
         if self.body.capacity() > 4096 {
             self.body = Vec::new();
         }
@@ -173,7 +175,7 @@ fn time(out: &mut Vec<u8>, time: Timestamp) {
     json::to_json(out, &Instant::from_unix_ms(time.0));
 }
 
-/// Append the event of a raw key.
+/// Appends the event of a plain key.
 pub fn kv_event(out: &mut Vec<u8>, event: &Event) {
     let op = if event.record.is_some() { "put" } else { "delete" };
     out.extend_from_slice(b"{\"family\":\"kv\",\"op\":\"");
@@ -197,7 +199,7 @@ pub fn kv_event(out: &mut Vec<u8>, event: &Event) {
     out.push(b'}');
 }
 
-/// What happened to a session, from what it was to what it is.
+/// Returns the `op` of a session event, given the session before and after it.
 fn session_op(was: Option<&Session>, is: Option<&Session>, cause: Cause) -> &'static str {
     let turned = |of: fn(&Session) -> bool| match (was, is) {
         (Some(was), Some(is)) => of(is) && !of(was),
@@ -221,7 +223,7 @@ fn session_event(out: &mut Vec<u8>, event: &Event, id: SessionId) {
     let op = session_op(was.as_ref(), is.as_ref(), event.cause);
     let (family, name) = ("sessions", id.to_string());
     named_event(out, event, &Described { family, op, name, item: None, session: Some(id), token: None });
-    // Behind the members that all events have.
+    // Reopen the object to append the fields that are specific to sessions.
     out.pop();
     if let Some(session) = is.as_ref().or(was.as_ref()).filter(|session| !session.name.is_empty()) {
         json::member(out, "owner");
@@ -238,7 +240,7 @@ fn session_event(out: &mut Vec<u8>, event: &Event, id: SessionId) {
     out.push(b'}');
 }
 
-/// Append the event of any family whose events mean something to people; false for the others.
+/// Appends an event of any resource type. Returns false for internal events, which clients do not see.
 pub fn any_event(out: &mut Vec<u8>, event: &Event) -> bool {
     match event.key.family() {
         Family::KV => kv_event(out, event),
@@ -257,7 +259,8 @@ pub fn any_event(out: &mut Vec<u8>, event: &Event) -> bool {
     true
 }
 
-/// Add the value to the event of a recipe whose objects are one: a counter's number, what a member of a group says.
+/// Adds the value to an event whose object has one: a counter's number, or the value of a group member or election
+/// leader.
 fn told_value(out: &mut Vec<u8>, event: &Event) {
     let Some(record) = event.record.as_deref() else { return };
     out.pop();
@@ -277,7 +280,7 @@ fn told_value(out: &mut Vec<u8>, event: &Event) {
     out.push(b'}');
 }
 
-/// An event of a recipe's object.
+/// Appends the event of a recipe's object.
 pub fn named_event(out: &mut Vec<u8>, event: &Event, described: &Described) {
     let Described { family, op, name, item, session, token } = described;
     out.extend_from_slice(b"{\"family\":");
@@ -301,7 +304,7 @@ pub fn named_event(out: &mut Vec<u8>, event: &Event, described: &Described) {
     out.push(b'}');
 }
 
-/// A streamed answer.
+/// Builds a streaming response.
 pub fn response(
     sse: bool,
     revision: Revision,
@@ -310,7 +313,7 @@ pub fn response(
     interruptible(sse, revision, frames.map(Ok))
 }
 
-/// A streamed answer that can end in the middle of a frame.
+/// Builds a streaming response that can be aborted in the middle of a frame.
 pub fn interruptible(
     sse: bool,
     revision: Revision,

@@ -1,6 +1,6 @@
-//! ⑦ JSON of hot answers and frames, written straight into a buffer, without trees in between.
+//! Writes the JSON of hot responses and frames directly into a buffer, without intermediate values.
 //!
-//! Tests hold it to the same bytes as the wire types of `coracle-api`.
+//! Tests check that the bytes equal those of the wire types in `coracle-api`.
 
 use std::io;
 
@@ -9,12 +9,12 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use coracle_api as api;
 use coracle_store::{ContentType, Key, Record, SessionId};
 
-/// Append an unsigned number.
+/// Appends an unsigned number.
 pub fn number(out: &mut Vec<u8>, number: u64) {
     out.extend_from_slice(digits(&mut [0; 20], number));
 }
 
-/// The digits of an unsigned number.
+/// Formats an unsigned number into `digits`, and returns the part that was used.
 pub fn digits(digits: &mut [u8; 20], mut number: u64) -> &[u8] {
     let mut at = digits.len();
     loop {
@@ -28,7 +28,7 @@ pub fn digits(digits: &mut [u8; 20], mut number: u64) -> &[u8] {
     &digits[at..]
 }
 
-/// Append a string with its quotes.
+/// Appends a string with its quotes.
 pub fn string(out: &mut Vec<u8>, text: &str) {
     if text.bytes().all(|b| b >= 0x20 && b != b'"' && b != b'\\') {
         out.push(b'"');
@@ -39,11 +39,11 @@ pub fn string(out: &mut Vec<u8>, text: &str) {
     }
 }
 
-/// Append anything that serialises.
+/// Appends any serializable value.
 pub fn to_json(out: &mut impl io::Write, value: &(impl serde::Serialize + ?Sized)) {
-    // Writing to memory cannot fail, and our types have no maps with odd keys.
+    // Writing to memory cannot fail, and none of our types has a map with non-string keys.
     if let Err(error) = serde_json::to_writer(&mut *out, value) {
-        tracing::error!(%error, "a value could not be written as JSON");
+        tracing::error!(%error, "failed to serialize a value as JSON");
     }
 }
 
@@ -74,7 +74,7 @@ impl<F: Fn() -> I, I: Iterator<Item: serde::Serialize>> serde::Serialize for Laz
     }
 }
 
-/// Append `"key":...` or `"key_base64":...`; `word` is `key` or `prefix`.
+/// Appends `"key":...` for UTF-8 bytes and `"key_base64":...` for others. `word` is `key` or `prefix`.
 pub fn bytes_member(out: &mut Vec<u8>, word: &str, bytes: &[u8]) {
     out.push(b'"');
     out.extend_from_slice(word.as_bytes());
@@ -88,14 +88,14 @@ pub fn bytes_member(out: &mut Vec<u8>, word: &str, bytes: &[u8]) {
     }
 }
 
-/// Append `,"name":`.
+/// Appends `,"name":`.
 pub fn member(out: &mut Vec<u8>, name: &str) {
     out.extend_from_slice(b",\"");
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b"\":");
 }
 
-/// Append `,"name":[..]`.
+/// Appends `,"name":[..]`.
 pub fn list_member<T: serde::Serialize>(out: &mut Vec<u8>, name: &str, items: impl Iterator<Item = T>) {
     member(out, name);
     out.push(b'[');
@@ -113,7 +113,7 @@ pub fn number_member(out: &mut Vec<u8>, name: &str, value: u64) {
     number(out, value);
 }
 
-/// Append `[...]`, each item as `write` writes it.
+/// Appends `[...]`, serializing each item with `write`.
 pub fn list<T>(out: &mut Vec<u8>, items: &[T], mut write: impl FnMut(&mut Vec<u8>, &T)) {
     out.push(b'[');
     for (i, item) in items.iter().enumerate() {
@@ -133,7 +133,7 @@ pub fn session_member(out: &mut Vec<u8>, session: Option<SessionId>) {
     }
 }
 
-/// The name of a stored content type.
+/// Returns the media type of a stored content type.
 pub fn content_type(content_type: &ContentType) -> &str {
     match content_type {
         ContentType::Text => api::TEXT,
@@ -143,12 +143,12 @@ pub fn content_type(content_type: &ContentType) -> &str {
     }
 }
 
-/// Append `,"value":...` or `,"value_base64":...`, and `,"content_type":...`.
+/// Appends `,"value":...` or `,"value_base64":...`, and `,"content_type":...`.
 pub fn value_members(out: &mut Vec<u8>, record: &Record) {
     typed_members(out, &record.value, &record.content_type);
 }
 
-/// The same of bytes with their type.
+/// Like [`value_fields`], for bytes and a content type.
 pub fn typed_members(out: &mut Vec<u8>, bytes: &[u8], kind: &ContentType) {
     let text = match kind {
         ContentType::Text => std::str::from_utf8(bytes).ok(),
@@ -161,7 +161,7 @@ pub fn typed_members(out: &mut Vec<u8>, bytes: &[u8], kind: &ContentType) {
         string(out, api::TEXT);
         return;
     }
-    // Whether JSON may be embedded is decided in one place, by the wire type.
+    // Serialize through the wire type, so that only one place decides whether JSON can be embedded.
     let value = api::Value::new(bytes.to_vec(), content_type(kind));
     let entry = api::Entry {
         key: api::Key::from(""),
@@ -178,7 +178,7 @@ pub fn typed_members(out: &mut Vec<u8>, bytes: &[u8], kind: &ContentType) {
     out.extend_from_slice(whole.get(start..end).unwrap_or_default());
 }
 
-/// Append an entry: `{"key":..,"value":..,"content_type":..,"create_revision":..,..}`.
+/// Appends an entry: `{"key":..,"value":..,"content_type":..,"create_revision":..,..}`.
 pub fn entry(out: &mut Vec<u8>, key: &Key, record: &Record, with_value: bool) {
     out.push(b'{');
     bytes_member(out, "key", key.name());
@@ -192,7 +192,7 @@ pub fn entry(out: &mut Vec<u8>, key: &Key, record: &Record, with_value: bool) {
     out.push(b'}');
 }
 
-/// One more member for the object that has just been closed.
+/// Adds a `traceparent` field to the JSON object at the end of `out`.
 pub fn add_traceparent(out: &mut Vec<u8>, trace: &str) {
     out.pop();
     member(out, "traceparent");

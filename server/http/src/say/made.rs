@@ -1,4 +1,4 @@
-//! ⑦ Large frames that were made a moment ago: all who watch the same value send the same bytes.
+//! Caches recently built large frames, so that all watches of the same value send the same bytes.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -6,13 +6,13 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 use coracle_store::{Key, Revision, Selection};
 
-/// Frames kept. Watches of one value are woken together.
+/// Capacity of the cache in frames. It can be small, because the watches of one value are woken together.
 const KEPT: usize = 2;
 
 #[derive(Default)]
 pub struct Made(Mutex<VecDeque<(What, Bytes)>>);
 
-/// All that a frame about plain keys depends on.
+/// Everything that a frame about plain keys depends on.
 #[derive(Clone, PartialEq, Eq)]
 pub struct What {
     pub selection: Selection,
@@ -26,7 +26,7 @@ pub enum Kind {
     Change {
         is_traced: bool,
     },
-    /// The part that begins with a key.
+    /// The part of a snapshot that starts with this key.
     Snapshot(Key),
 }
 

@@ -1,4 +1,4 @@
-//! ⑦ From a [`Fault`] to a problem. Why there is a fault is said in `coracle_app`.
+//! Converts a [`Fault`] to an HTTP problem. The errors themselves and their messages are defined in `coracle_app`.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use serde_json::Value;
 use crate::door::message::Response;
 use crate::say::wire;
 
-/// A refused request. Boxed, because answers are mostly good.
+/// The error of a failed request. It is boxed to keep results small, because most requests succeed.
 #[derive(Debug)]
 pub struct Refused(pub Box<Problem>);
 
-/// What every handler answers.
+/// The result type of handlers.
 pub type Answer<T = Response> = Result<T, Refused>;
 
 impl From<Problem> for Refused {
@@ -26,9 +26,9 @@ impl From<Problem> for Refused {
     }
 }
 
-/// A text of a problem is whole up to this, which has room for the longest key in percent-encoding.
+/// Strings in a problem are shortened above this size, which fits the longest percent-encoded key.
 const TEXT_BYTES: usize = 1600;
-/// Of a longer one so much stays at each end: what was sent stands in the middle.
+/// Bytes kept at each end of a shortened string. The client's input is in the middle.
 const END_BYTES: usize = 300;
 
 fn shorten(text: &mut String) {
@@ -49,7 +49,7 @@ fn shorten_all(value: &mut Value) {
 }
 
 impl Refused {
-    /// The problem travels as an extension; the front door writes the body, where the request's id is known.
+    /// Wraps the problem in a response extension. The middleware, which knows the request ID, writes the body later.
     pub fn into_response(self) -> Response {
         let mut response = Response::default();
         response.extensions_mut().insert(Carried(self.0));
@@ -57,16 +57,16 @@ impl Refused {
     }
 }
 
-/// A problem on its way to the front door.
+/// A response extension with a problem that the middleware has yet to serialize.
 #[derive(Debug, Clone)]
 pub struct Carried(pub Box<Problem>);
 
-/// A bad query parameter or its header twin.
+/// Builds the error for an invalid query parameter or its equivalent header.
 pub fn bad_query(name: &str, detail: impl Into<String>) -> Refused {
     Problem::invalid("query", name, detail).into()
 }
 
-/// A bad body.
+/// Builds the error for an invalid body.
 pub fn bad_body(detail: impl Into<String>) -> Refused {
     Problem::invalid("body", "body", detail).into()
 }
@@ -77,7 +77,7 @@ impl From<Fault> for Refused {
         let mut problem = match argument {
             // Names are in the path.
             Some("name") => Problem::invalid("path", "name", detail),
-            // The list in the body of a call that asks for several at once.
+            // The list in the body of a request for several objects.
             Some("items") => Problem::invalid("body", "body", format!("items: {detail}")),
             Some(name) => Problem::invalid("query", name, detail),
             None => Problem::new(code, detail),
@@ -98,7 +98,7 @@ impl From<Fault> for Refused {
     }
 }
 
-/// For what goes through [`Fault`] anyway.
+/// Implements the conversion for errors that already convert to [`Fault`].
 macro_rules! faults {
     ($($error:ty)*) => {
         $(impl From<$error> for Refused {

@@ -1,4 +1,4 @@
-//! ⑦ Answers: the headers every one of them has, raw values, JSON.
+//! Builds responses and their headers: JSON, raw values, HTML pages and deferred responses.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,15 +30,15 @@ const NOSNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 const CSP: HeaderName = HeaderName::from_static("content-security-policy");
 
 pub const HTML: &str = "text/html; charset=utf-8";
-/// A page with a style of its own and nothing else.
+/// The content security policy of HTML pages, which allows inline styles and nothing else.
 const PAGE_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'self'; \
      frame-ancestors 'none'";
 
 /// Values above this are handed to the connection without a copy.
 const COPY_BYTES: usize = 4096;
 
-/// An answer that is still to come. Whoever waits long answers with this, so that nothing stays of the request's
-/// handling but the wait itself.
+/// Builds a deferred response. Handlers use it for long waits, so that their own future is dropped and only the wait
+/// stays in memory.
 pub fn later(answer: impl Future<Output = Answer> + Send + 'static) -> Response {
     let answer: Pending = Box::pin(answer);
     let mut response = Response::default();
@@ -46,7 +46,7 @@ pub fn later(answer: impl Future<Output = Answer> + Send + 'static) -> Response 
     response
 }
 
-/// The answer in HTTP's words, once it is there.
+/// Converts a result to a response, immediately or as a deferred response.
 pub fn soon<T: Send + 'static>(soon: Soon<T>, say: impl FnOnce(T) -> Response + Send + 'static) -> Response {
     match soon {
         Soon::Now(answer) => say(answer),
@@ -56,17 +56,18 @@ pub fn soon<T: Send + 'static>(soon: Soon<T>, say: impl FnOnce(T) -> Response + 
 
 type Pending = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
-/// Extensions must be `Clone` and `Sync`; the answer is moved out by the front door.
+/// A response extension with a deferred response, which the middleware moves out. Extensions must be `Clone` and
+/// `Sync`.
 #[derive(Clone)]
 struct Later(Arc<Mutex<Option<Pending>>>);
 
-/// The answer to wait for before there is a response.
+/// Takes the future out of a deferred response. Returns `None` for any other response.
 pub fn pending(response: &mut Response) -> Option<Pending> {
     let Later(answer) = response.extensions_mut().remove()?;
     answer.lock().unwrap_or_else(PoisonError::into_inner).take()
 }
 
-/// A JSON answer from bytes that are JSON.
+/// Builds a JSON response from serialized bytes.
 pub fn json_bytes(status: StatusCode, revision: Revision, body: Vec<u8>) -> Response {
     json_body(status, revision, Body::from(body))
 }
@@ -85,28 +86,28 @@ fn json_body(status: StatusCode, revision: Revision, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    // With those that every response gets, the map would otherwise have to grow.
+    // Reserve space for the headers that every response gets, so that the map does not have to grow.
     headers.reserve(8);
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(REVISION, number(revision.0));
     response
 }
 
-/// A JSON answer.
+/// Builds a JSON response.
 pub fn json(status: StatusCode, revision: Revision, body: &impl Serialize) -> Response {
     let mut out = Packer::with_capacity(256);
     json::to_json(&mut out, body);
     json_packed(status, revision, out)
 }
 
-/// Plain text.
+/// Builds a plain-text response with a revision.
 pub fn text(revision: Revision, text: String) -> Response {
     let mut response = json_bytes(StatusCode::OK, revision, text.into());
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(TEXT));
     response
 }
 
-/// 304: what the caller knows is still so.
+/// Builds a 304 response.
 pub fn not_modified(revision: Revision) -> Response {
     let mut response = Response::default();
     *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -114,12 +115,12 @@ pub fn not_modified(revision: Revision) -> Response {
     response
 }
 
-/// The JSON answer to what the log has done.
+/// Builds the JSON response to a write.
 pub fn done<T>(done: &Done<T>, status: StatusCode, body: &impl Serialize) -> Response {
     replayed(json(status, done.revision, body), done.replayed)
 }
 
-/// A page for people.
+/// Builds an HTML response.
 pub fn page(status: StatusCode, html: String) -> Response {
     let mut response = Response::new(Body::from(html));
     *response.status_mut() = status;
@@ -130,20 +131,20 @@ pub fn page(status: StatusCode, html: String) -> Response {
     response
 }
 
-/// Text for a terminal.
+/// Builds a plain-text response without a revision, for display in a terminal.
 pub fn plain(text: String) -> Response {
     let mut response = Response::new(Body::from(text));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(TEXT));
     response
 }
 
-/// The answer to a deletion: how many there were.
+/// Builds the response to a delete, with the number of deleted objects.
 pub fn deleted(deleted: &Done<u64>) -> Response {
     let body = api::Deleted { deleted: deleted.outcome, revision: deleted.revision.0, previous: None };
     done(deleted, StatusCode::OK, &body)
 }
 
-/// Mark an answer as the one of an earlier call.
+/// Sets `Idempotency-Replayed` if the response is that of an earlier request.
 pub fn replayed(mut response: Response, replayed: bool) -> Response {
     if replayed {
         response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
@@ -151,7 +152,7 @@ pub fn replayed(mut response: Response, replayed: bool) -> Response {
     response
 }
 
-/// Say from when the times of an answer count, if the request has waited.
+/// Sets `Coracle-Waited` if the request has waited, so that the client knows when the response's durations started.
 pub fn waited(mut response: Response, waited: Duration) -> Response {
     if !waited.is_zero()
         && let Ok(value) = api::Span::from(waited).to_string().try_into()
@@ -161,7 +162,7 @@ pub fn waited(mut response: Response, waited: Duration) -> Response {
     response
 }
 
-/// Say under which name the log knows a claim.
+/// Sets `Coracle-Claim` to the name under which the claim is recorded.
 pub fn named(mut response: Response, claim: Option<HeaderValue>) -> Response {
     if let Some(claim) = claim {
         response.headers_mut().insert(crate::ask::call::CLAIM, claim);
@@ -169,7 +170,7 @@ pub fn named(mut response: Response, claim: Option<HeaderValue>) -> Response {
     response
 }
 
-/// The numbers of an item.
+/// Sets the headers with a key's revisions, version and session.
 pub fn item_headers(headers: &mut HeaderMap, record: &Record) {
     headers.insert(header::ETAG, etag(record.mod_revision));
     headers.insert(CREATE_REVISION, number(record.create_revision.0));
@@ -189,7 +190,7 @@ pub fn etag(revision: Revision) -> HeaderValue {
     HeaderValue::from_maybe_shared(Bytes::from(text)).unwrap_or(HeaderValue::from_static("\"\""))
 }
 
-/// A number as the value of a header. The conversion of the `http` crate takes four times as long.
+/// Formats a number as a header value. The conversion in the `http` crate takes four times as long.
 pub fn number(number: u64) -> HeaderValue {
     HeaderValue::from_bytes(json::digits(&mut [0; 20], number)).unwrap_or(HeaderValue::from_static("0"))
 }
@@ -205,7 +206,7 @@ fn content_type(kind: &ContentType) -> HeaderValue {
     }
 }
 
-/// A bare value: stored type, and nothing a browser could be talked into running.
+/// Builds a response with a raw value, its stored content type, and headers that stop a browser from running it.
 pub fn raw(revision: Revision, record: &Record) -> Response {
     let body = if record.value.len() > COPY_BYTES {
         Bytes::from_owner(record.value.clone())
@@ -222,13 +223,13 @@ pub fn raw(revision: Revision, record: &Record) -> Response {
     response
 }
 
-/// Nothing that a browser could be talked into running.
+/// Sets headers that stop a browser from running the body as active content.
 pub fn harmless(headers: &mut HeaderMap) {
     headers.insert(NOSNIFF, HeaderValue::from_static("nosniff"));
     headers.insert(CSP, HeaderValue::from_static("sandbox; default-src 'none'"));
 }
 
-/// One item as JSON.
+/// Builds the JSON response for one key.
 pub fn entry(revision: Revision, key: &Key, record: &Record) -> Response {
     let mut body = Vec::with_capacity(record.value.len() + 160);
     json::entry(&mut body, key, record, true);

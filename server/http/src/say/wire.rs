@@ -1,4 +1,4 @@
-//! Types of the store as types of the API.
+//! Converts types of the store and of `coracle_app` to the wire types of the API.
 
 use coracle_api as api;
 use coracle_app::WaitsFor;
@@ -8,9 +8,9 @@ use coracle_recipes::lock::Mode;
 use coracle_store::{Cause, Millis, Session, SessionId};
 
 /// # Panics
-/// Never: 0, which is no session, is shown as 1.
+/// Never panics: the invalid ID 0 is converted to 1.
 pub fn session(id: SessionId) -> api::SessionId {
-    api::SessionId::new(id.0.max(1)).expect("only zero is no id")
+    api::SessionId::new(id.0.max(1)).expect("every non-zero value is a valid session ID")
 }
 
 pub fn optional(text: &str) -> Option<String> {
@@ -28,12 +28,12 @@ pub fn span(Millis(time): Millis) -> api::Span {
     api::Span::from_millis_saturating(time)
 }
 
-/// How many there are in all, if not all are listed.
+/// Returns the total count if the list is truncated, and `None` otherwise.
 pub fn rest(all: usize, listed: usize) -> Option<u64> {
     (all > listed).then_some(all as u64)
 }
 
-/// Why something happened that nobody asked for by name.
+/// Returns the `cause` of an event, or `None` if a client requested the change directly.
 pub fn cause(cause: Cause) -> Option<&'static str> {
     match cause {
         Cause::Command => None,
@@ -43,7 +43,7 @@ pub fn cause(cause: Cause) -> Option<&'static str> {
     }
 }
 
-/// The reason of a `bye`.
+/// Returns the `reason` of a `bye` frame.
 pub fn leave(why: Leave) -> &'static str {
     match why {
         Leave::Draining => "shutdown",
@@ -51,7 +51,7 @@ pub fn leave(why: Leave) -> &'static str {
     }
 }
 
-/// How a living session is, as far as the log knows.
+/// Returns the state of a live session according to the replicated state.
 pub fn session_state(session: &Session) -> api::SessionState {
     if session.suspect.is_some() {
         api::SessionState::Suspect
@@ -62,7 +62,7 @@ pub fn session_state(session: &Session) -> api::SessionState {
     }
 }
 
-/// How far a session says it is. A note without a number is a beginning.
+/// Returns a session's reported progress. A note without a percentage counts as 0 percent.
 pub fn progress(session: &Session) -> Option<api::Progress> {
     if session.progress.is_none() && session.note.is_none() {
         return None;
@@ -71,7 +71,7 @@ pub fn progress(session: &Session) -> Option<api::Progress> {
     Some(api::Progress { percent: session.progress.unwrap_or(0), note })
 }
 
-/// Somebody in the way.
+/// Converts a holder or waiter that blocks a claim.
 pub fn blocker(by: &Blocker) -> api::Blocker {
     api::Blocker {
         session: session(by.session),
@@ -84,7 +84,7 @@ pub fn blocker(by: &Blocker) -> api::Blocker {
     }
 }
 
-/// One step of a circle.
+/// Converts one edge of a deadlock cycle.
 pub fn waits_for(step: &WaitsFor) -> api::WaitsFor {
     api::WaitsFor { session: session(step.session), owner: optional(&step.owner), lock: step.lock.clone() }
 }

@@ -1,4 +1,4 @@
-//! ⑦ Semaphores as JSON.
+//! Serializes semaphores and the results of semaphore operations.
 
 use coracle_api::{self as api, Code, Granted, HoldFrame, Span};
 use coracle_app::Done;
@@ -50,7 +50,7 @@ pub fn semaphore(name: &str, line: Shown) -> api::Semaphore {
     }
 }
 
-/// The sessions whose time is told with a semaphore.
+/// Returns the holders' sessions, whose `valid_for` must be filled in.
 pub fn holders(semaphore: &mut api::Semaphore) -> Vec<Session<'_>> {
     semaphore.holders.iter_mut().map(|holder| (holder.session, &mut holder.valid_for)).collect()
 }

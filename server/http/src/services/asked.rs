@@ -1,4 +1,4 @@
-//! ① What a registration, settings and a filter may say.
+//! Parses and validates instance registrations, service settings and instance filters.
 
 use coracle_api::{self as api, Ratio, Span};
 use coracle_recipes::service::{Description, Filter, SCALE, SPAN_MS, Settings, Status};
@@ -7,27 +7,29 @@ use coracle_store::{Millis, limits};
 use crate::ask::call::{Call, check_name};
 use crate::say::problem::{Answer, bad_body, bad_query, too_large};
 
-/// Weight of an instance that asks for none.
+/// The default weight of an instance.
 const WEIGHT: u16 = 100;
-/// Bytes of a scheme: also those of names of ports.
+/// The maximum length of a scheme, in bytes.
 const SCHEME_BYTES: usize = 64;
 
-/// What an instance says of itself, checked.
+/// Validates a registration and converts it to the stored description.
 pub fn description(said: api::Registration) -> Answer<Description> {
     let api::Registration { address, port, ports, scheme, version, zone, weight, tags, meta, status: _ } =
         said;
     super::address::check(&address).map_err(|why| bad_body(format!("address: {why}")))?;
     if port == Some(0) || ports.values().any(|port| *port == 0) {
-        return Err(bad_body("port: 1 to 65535"));
+        return Err(bad_body("port: must be 1 to 65535"));
     }
     let weight = weight.unwrap_or(WEIGHT);
     if weight > SCALE {
-        return Err(bad_body(format!("weight: a whole number min=0 max={SCALE}")));
+        return Err(bad_body(format!("weight: must be an integer min=0 max={SCALE}")));
     }
     let scheme = scheme.unwrap_or_default();
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.');
     if scheme.len() > SCHEME_BYTES || !scheme.chars().all(plain) {
-        return Err(bad_body(format!("scheme: letters, digits, + - . and at most {SCHEME_BYTES} bytes")));
+        return Err(bad_body(format!(
+            "scheme: must be at most {SCHEME_BYTES} bytes of letters, digits, +, - and ."
+        )));
     }
     let mut texts: Vec<(&str, &String)> = Vec::new();
     texts.extend(version.iter().map(|text| ("version", text)));
@@ -66,7 +68,7 @@ pub fn settings(config: &api::ServiceConfig, default: &Settings) -> Answer<Setti
         None => Ok(default),
     };
     if config.eject_errors.is_some_and(|errors| errors > SCALE) {
-        return Err(bad_body(format!("eject_errors: a whole number min=0 max={SCALE}")));
+        return Err(bad_body(format!("eject_errors: must be an integer min=0 max={SCALE}")));
     }
     Ok(Settings {
         protect: config.protect.map_or(default.protect, api::Ratio::thousandths),
@@ -77,7 +79,8 @@ pub fn settings(config: &api::ServiceConfig, default: &Settings) -> Answer<Setti
     })
 }
 
-/// `tag` (repeatable), `meta.NAME`, `version`, `status`, `healthy`; and `zone`, which means something else to a pick.
+/// Parses `tag` (repeatable), `meta.NAME`, `version`, `status` and `healthy`. `zone` is parsed only if `with_zone` is
+/// set, because a pick treats it as a preference instead.
 pub fn filter(call: &mut Call, with_zone: bool) -> Answer<Filter> {
     let boxed = |text: Option<String>| text.map(Into::into);
     let words = api::Status::WORDS.map(|(word, it)| (word, status(it)));
@@ -96,7 +99,7 @@ pub fn filter(call: &mut Call, with_zone: bool) -> Answer<Filter> {
     })
 }
 
-/// A part of the whole, in thousandths.
+/// Parses a ratio from 0 to 1, and returns it in thousandths.
 pub fn ratio(call: &mut Call, name: &'static str) -> Answer<Option<u16>> {
     let Some(text) = call.query.text(name)? else { return Ok(None) };
     let ratio: Ratio = text.parse().map_err(|error: api::InvalidRatio| bad_query(name, error.to_string()))?;

@@ -1,4 +1,4 @@
-//! ⑦ Services as JSON.
+//! Serializes services, their instances and their events.
 
 use coracle_api::{self as api, Ratio};
 use coracle_app::service::{Instances, Shown, Summary};
@@ -9,10 +9,10 @@ use serde::Serialize;
 
 use crate::say::{frame, json, wire};
 
-const PERMANENT: &str = "a permanent instance keeps its status until it is deregistered, even if its process dies: \
-    for one that goes by itself, register with ttl=30s and renew, or with hold=true or a session";
+const PERMANENT: &str = "a permanent instance keeps its status until it is deregistered, even if its process dies; to have it \
+    removed automatically, register with ttl=30s and renew it, or use hold=true or a session";
 
-/// A service in a list; also one that is nothing but a name.
+/// Converts a service for a list. It may have neither instances nor settings.
 pub fn service(name: &str, service: Summary) -> api::Service {
     let Summary { census: Census { instances, up, ejected, permanent }, settings } = service;
     api::Service {
@@ -71,7 +71,7 @@ pub fn shown(id: &str, shown: &Shown) -> api::Instance {
     api::Instance { valid_for: shown.valid_for, ..instance(id, &shown.instance) }
 }
 
-/// An instance as it is shown, without what only the leader knows.
+/// Converts an instance, without `valid_for`, which only the leader knows.
 pub fn instance(id: &str, instance: &Instance) -> api::Instance {
     let Description { address, port, ports, scheme, version, zone, weight, tags, meta } =
         &instance.description;
@@ -120,10 +120,11 @@ pub fn renewed(Shown { instance, valid_for }: &Shown) -> api::InstanceRenewed {
     }
 }
 
-/// What an event tells to who sees what a filter admits; false if that is nothing.
+/// Appends an event for a client that watches through `filter`. Returns false if the event does not concern that
+/// client.
 pub fn event(out: &mut Vec<u8>, event: &Event, filter: &Filter) -> bool {
     let Some((id, was, is)) = told(event) else {
-        // The settings are of interest; liveness and counts are told by the instances.
+        // Report changes of the settings. Liveness and counts are reported by the events of the instances.
         return describe(event).is_some_and(|it| it.item.is_none()) && frame::any_event(out, event);
     };
     let seen = |instance: &Option<Instance>| instance.as_ref().is_some_and(|it| filter.admits(it));

@@ -1,4 +1,4 @@
-//! ① ⑦ Whom to call next: `GET /v1/services/{name}/pick`.
+//! Handler for `GET /v1/services/{name}/pick`, which selects instances to call.
 
 use coracle_api as api;
 use coracle_app::service as app;
@@ -15,7 +15,7 @@ use crate::forms::objects::NAME;
 use crate::say::problem::{Answer, bad_query};
 use crate::say::respond;
 
-/// Instances of one pick.
+/// The most instances that one pick can return.
 pub const COUNT_MAX: u64 = 100;
 
 const STRATEGIES: [(&str, Strategy); 5] = [
@@ -51,7 +51,10 @@ fn wish(call: &mut Call) -> Answer<Wish> {
     let strategy = call.query.word("strategy", &STRATEGIES)?.unwrap_or(Strategy::RoundRobin);
     let key = call.query.text("key")?;
     if (strategy == Strategy::Sticky) != key.is_some() {
-        return Err(bad_query("key", "with strategy=sticky, and only with it"));
+        return Err(bad_query(
+            "key",
+            "is required with strategy=sticky, and not allowed with other strategies",
+        ));
     }
     let exclude = call.query.texts("exclude")?;
     let count = call.query.number("n", 1..=COUNT_MAX)?.unwrap_or(1);

@@ -1,4 +1,4 @@
-//! ⑦ Instances as targets of Prometheus, with what Coracle knows of them as labels that relabelling can use.
+//! Serializes instances as Prometheus targets, with their metadata as labels for relabeling.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::body;
 use crate::say::json::Lazy;
 
-/// One group an instance.
+/// Returns one target group per instance.
 pub fn groups(services: &[(String, Instances)]) -> impl Serialize {
     Lazy(move || {
         services.iter().flat_map(|(service, found)| {
@@ -53,12 +53,13 @@ fn group(service: &str, it: &Instance) -> PrometheusGroup {
     PrometheusGroup { targets: vec![target], labels }
 }
 
-/// Whether the name of a label cannot hold it.
+/// Whether a character is invalid in a label name.
 fn is_foreign(c: char) -> bool {
     !c.is_ascii_alphanumeric() && c != '_'
 }
 
-/// Commas on both sides of each and none within, so that a tag can be matched as `,tag,`.
+/// Joins tags with a comma on both sides of each, and escapes commas within them, so that a tag can be matched as
+/// `,tag,`.
 fn tags(tags: &[String]) -> String {
     let tags: Vec<_> = tags.iter().map(|tag| tag.replace(',', "%2C")).collect();
     if tags.is_empty() { String::new() } else { format!(",{},", tags.join(",")) }

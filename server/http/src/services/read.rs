@@ -1,4 +1,5 @@
-//! ① ⑦ Reading services: their instances, filtered; as they change; once enough are well; for Prometheus.
+//! Handlers that read services: filter and watch instances, wait until enough are healthy, and serve Prometheus
+//! discovery.
 
 use coracle_api as api;
 use coracle_app::App;
@@ -38,14 +39,14 @@ pub async fn list(mut call: Call) -> Answer {
     Ok(aside(move || respond::json(StatusCode::OK, revision, &super::prometheus::groups(&services))).await)
 }
 
-/// What is asked of one service.
+/// The parameters of a read of one service.
 struct Asked {
     name: String,
     filter: Filter,
     for_prometheus: bool,
 }
 
-/// `GET /v1/services/{name}`: with `min` once so many are healthy, or 304 if they are not in time.
+/// `GET /v1/services/{name}`: with `min`, waits until that many instances are healthy, and returns 304 on timeout.
 pub async fn show(mut call: Call) -> Answer {
     let name = call.name(NAME)?;
     let filter = filter(&mut call, true)?;
@@ -60,7 +61,7 @@ pub async fn show(mut call: Call) -> Answer {
             None => answer(&call.edge, asked).await,
         };
     };
-    let wait = call.wait()?.ok_or_else(|| bad_query("min", "only with wait"))?;
+    let wait = call.wait()?.ok_or_else(|| bad_query("min", "requires wait"))?;
     call.format(&[("json", Format::Json)])?;
     call.query.done()?;
     call.settle(&selection, Freshness::default()).await?;
@@ -82,7 +83,7 @@ async fn answer(app: &App, asked: Asked) -> Answer {
     let Asked { name, filter, for_prometheus } = asked;
     let One { shown, revision, is_crowd } = app::read(app, &name, filter).await;
     let json = move || match shown {
-        // That there are no targets (any more) is an answer: an error would leave the former ones in place.
+        // Return an empty list for an unknown service, because Prometheus keeps its old targets after an error.
         _ if for_prometheus => {
             let service = shown.map(|instances| (name, instances));
             Ok(respond::json(StatusCode::OK, revision, &super::prometheus::groups(service.as_slice())))
@@ -124,8 +125,8 @@ pub async fn instance(mut call: Call) -> Answer {
     Ok(respond::json(StatusCode::OK, revision, &body::shown(&id, &shown)))
 }
 
-/// The instances of one service, or one of them, as they are and as they change. An event with a `value` says what is now to
-/// be seen; one without, that the instance is out of sight: gone, or no longer what was asked for.
+/// Builds the watch scope for the instances of a service, or for one of them. An event with a `value` gives the
+/// instance's new state. An event without one means that the instance is gone or no longer matches the filter.
 fn scope(selection: Selection, name: String, id: Option<String>, filter: Filter) -> watch::Scope {
     let instances = app::instances(name, id, filter.clone(), body::instance);
     let told = move |out: &mut Vec<u8>, event: &Event| body::event(out, event, &filter);

@@ -1,4 +1,4 @@
-//! ⑦ Sessions as JSON.
+//! Serializes sessions and the results of renewing one.
 
 use std::time::Duration;
 
@@ -52,7 +52,8 @@ pub fn size(Shown { session, attached, .. }: &Shown) -> usize {
     session.meta.len() + objects.chain(keys.iter().map(|key| key.as_bytes().len() + 2)).sum::<usize>()
 }
 
-/// How a session is. The log learns of a missed renewal late, and of the next one later still; the leader knows both.
+/// Determines a session's state, preferably from the leader's `valid_for`. The log records a missed renewal late, and
+/// the next renewal later still.
 fn state(session: &Session, valid_for: Option<Duration>) -> SessionState {
     match valid_for {
         Some(left) if left < Duration::from_millis(session.ttl.0) / 3 => SessionState::Suspect,
@@ -85,7 +86,7 @@ fn lost(Taken { what, reason, revision }: Taken) -> api::Lost {
     api::Lost { family, name, item, token, reason: reason.to_owned(), revision: revision.0 }
 }
 
-/// The frame of a stream whose session has lost something.
+/// Writes the `taken` frame, which reports that the session has lost something.
 pub fn taken(frames: &mut Frames, taken: Taken) {
     frames.object("taken", &HoldFrame::Taken(lost(taken)));
 }

@@ -1,4 +1,4 @@
-//! ⑦ Topics, messages and subscriptions as JSON; a message also bare.
+//! Serializes topics, messages and subscriptions as JSON, and single messages as raw bodies.
 
 use coracle_api::{self as api, Span};
 use coracle_app::Done;
@@ -39,7 +39,7 @@ pub fn topic(name: &str, topic: Shown) -> api::Topic {
     }
 }
 
-/// The bounds as they are written; a bound that is absent is none.
+/// Converts retention limits. An absent field means no limit.
 fn config(retention: &Retention) -> api::TopicConfig {
     let Retention { max_age, max_bytes, max_messages, max_per_key, overflow } = retention;
     api::TopicConfig {
@@ -90,7 +90,7 @@ pub fn gap(gap: Option<(u64, u64)>) -> Option<api::Gap> {
     gap.map(|(from, to)| api::Gap { from, to })
 }
 
-/// The body with its stored type.
+/// Returns a message as a raw body with its stored content type.
 pub fn bare(revision: Revision, found: &Found) -> Response {
     let record = Record {
         value: found.message.body.clone(),
@@ -151,7 +151,7 @@ fn found(delivery: &Delivery) -> Found {
     }
 }
 
-/// What was received, and what became of the receipts that came with the request.
+/// Builds the body of a receive response, including the results for the receipts that the request acknowledged.
 pub fn received(done: &Done<Handed>, acks: Vec<String>) -> api::TopicReceived {
     let Handed { received, acks: settled, session, .. } = &done.outcome;
     api::TopicReceived {
@@ -164,7 +164,7 @@ pub fn received(done: &Done<Handed>, acks: Vec<String>) -> api::TopicReceived {
     }
 }
 
-/// One delivery without an envelope; 204 if there is none.
+/// Returns one delivery as a raw body with its metadata in headers, or 204 if there is none.
 pub fn bare_delivery(done: &Done<Handed>) -> Response {
     let Handed { received, session, .. } = &done.outcome;
     let Some(got) = received.deliveries.first() else {
@@ -175,7 +175,7 @@ pub fn bare_delivery(done: &Done<Handed>) -> Response {
     let mut response = bare(done.revision, &found(got));
     let headers = response.headers_mut();
     let mut set = |name: HeaderName, text: String| {
-        // A topic may have a name that no header can carry.
+        // A topic name may contain characters that are invalid in a header.
         if let Ok(value) = HeaderValue::try_from(text) {
             headers.insert(name, value);
         }

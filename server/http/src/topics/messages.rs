@@ -1,4 +1,4 @@
-//! ① Reading messages: one, or a page from a position on, at once or when there is something.
+//! Handlers that read a topic's messages: a single one, or a page from a position, with an optional wait.
 
 use coracle_api::{self as api, Problem};
 use coracle_app::topic::TOPICS;
@@ -17,21 +17,25 @@ use crate::forms::watch;
 use crate::say::problem::{Answer, Refused, bad_query};
 use crate::say::respond;
 
-/// The subject in the path: a topic, or a pattern.
+/// Parses the subject in the path, which is a topic name or a pattern.
 pub fn subject(call: &Call) -> Answer<String> {
     let subject = call.name(NAME)?;
     if !topic::is_subject(&subject) {
-        let detail = format!("tokens with dots between them; * and > stand for tokens actual={subject:?}");
+        let detail = format!(
+            "must be dot-separated parts, where * and > are wildcards for whole parts actual={subject:?}"
+        );
         return Err(Problem::invalid("path", "name", detail).into());
     }
     Ok(subject)
 }
 
-/// `new`, `first`, `last`, a seq, or a time; `name` is what it is called.
+/// Parses a position: `new`, `first`, `last`, a `seq` or a timestamp. Error messages start with `name`.
 pub fn begin(name: &str, text: &str, subject: &str) -> Result<Begin, String> {
     if let Some(seq) = query::number(text.as_bytes(), &(1..=u64::MAX)) {
         if topic::is_pattern(subject) {
-            return Err(format!("{name}: a pattern has no seqs: new, first, last, or a time"));
+            return Err(format!(
+                "{name}: a pattern has no sequence numbers; use new, first, last or a timestamp"
+            ));
         }
         return Ok(Begin::Seq(seq));
     }
@@ -41,22 +45,26 @@ pub fn begin(name: &str, text: &str, subject: &str) -> Result<Begin, String> {
         "last" => Begin::Last,
         _ => {
             let time = text.parse::<api::Instant>().map_err(|_| {
-                format!("{name}: one of new, first, last, a seq, or a time such as 2026-11-22T05:40:11Z")
+                format!(
+                    "{name}: must be new, first, last, a seq, or a timestamp such as 2026-11-22T05:40:11Z"
+                )
             })?;
             Begin::Time(Timestamp(time.unix_ms()))
         }
     })
 }
 
-/// `Last-Event-ID`, else `after` or `from`; `None` if none is given.
+/// Parses the start position from `Last-Event-ID`, or else from `after` or `from`. Returns `None` if none is given.
 fn asked(call: &mut Call, subject: &str) -> Answer<Option<Begin>> {
     let after = call.query.text("after")?;
     let from = call.query.text("from")?;
     match watch::last_event_id(call)?.map_or((after, from), |seen| (Some(seen), None)) {
-        (Some(_), Some(_)) => Err(bad_query("from", "not together with after")),
+        (Some(_), Some(_)) => Err(bad_query("from", "cannot be combined with after")),
         (Some(text), None) => {
             let position = query::number(text.as_bytes(), &(0..=u64::MAX));
-            position.map(|after| Some(Begin::After(after))).ok_or_else(|| bad_query("after", "a position"))
+            position
+                .map(|after| Some(Begin::After(after)))
+                .ok_or_else(|| bad_query("after", "must be a seq or a revision number"))
         }
         (None, Some(text)) => begin("from", &text, subject).map(Some).map_err(|it| bad_query("from", it)),
         (None, None) => Ok(None),
@@ -88,12 +96,12 @@ pub async fn list(mut call: Call) -> Answer {
     }))
 }
 
-/// `GET /v1/topics/{t}/messages/{seq}`: the message in an envelope, or bare with `format=raw`.
+/// `GET /v1/topics/{t}/messages/{seq}`: returns the message as JSON, or as a raw body with `format=raw`.
 pub async fn show(mut call: Call) -> Answer {
     let topic = subject(&call)?;
     let seq = call.uri.path().rsplit('/').next().unwrap_or_default();
     let seq = query::number(seq.as_bytes(), &(1..=u64::MAX))
-        .ok_or_else(|| Refused::from(Problem::invalid("path", "seq", "a whole number from 1")))?;
+        .ok_or_else(|| Refused::from(Problem::invalid("path", "seq", "must be a positive integer")))?;
     let freshness = call.reading()?;
     let raw = call.format(&[("json", Format::Json), ("raw", Format::Raw)])? == Some(Format::Raw);
     call.query.done()?;

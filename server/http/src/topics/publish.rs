@@ -1,4 +1,4 @@
-//! ① Publishing: a message, or a batch of them.
+//! Handler for publishing one message or a batch to a topic.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ use crate::forms::objects::NAME;
 use crate::say::problem::{Answer, bad_body, bad_query, too_large};
 use crate::say::respond;
 
-/// Life of a message that has a ttl, shortest and longest.
+/// The minimum and maximum TTL of a message.
 pub const TTL_MIN: Span = Span::from_millis_saturating(1_000);
 pub const TTL_MAX: Span = Span::from_millis_saturating(366 * 86_400_000);
-/// Headers of a message begin with this.
+/// Prefix of the HTTP headers that carry a message's headers.
 const META: &str = "coracle-meta-";
 
 /// `POST /v1/topics/{t}/messages`
@@ -27,7 +27,7 @@ pub async fn publish(mut call: Call) -> Answer {
     let expect_last_seq = call.query.number("expect_last_seq", 0..=u64::MAX)?;
     let (messages, bytes) = if batch { several(&mut call).await? } else { one(&mut call).await? };
     if messages.is_empty() {
-        return Err(bad_body("items: at least one"));
+        return Err(bad_body("items: must not be empty"));
     }
     let caller = call.caller(&bytes)?;
     let publish = Publish { topic: name.into(), messages, expect_last_seq };
@@ -37,7 +37,8 @@ pub async fn publish(mut call: Call) -> Answer {
     Ok(respond::done(&done, StatusCode::CREATED, &body))
 }
 
-/// The body is the message. Beside it, all that a retry is to repeat.
+/// Parses a request whose body is the message. Also returns the body and headers as bytes, for the idempotency
+/// fingerprint.
 async fn one(call: &mut Call) -> Answer<(Vec<Draft>, Vec<u8>)> {
     let key = call.query.text("key")?;
     let ttl = call.query.span("ttl", TTL_MIN..=TTL_MAX)?;
@@ -54,7 +55,7 @@ async fn one(call: &mut Call) -> Answer<(Vec<Draft>, Vec<u8>)> {
     Ok((vec![draft(key, ttl, headers, content_type, &value)], bytes))
 }
 
-/// The body is a batch.
+/// Parses a request whose body is a JSON batch.
 async fn several(call: &mut Call) -> Answer<(Vec<Draft>, Vec<u8>)> {
     let (batch, bytes) = call.json::<api::PublishBatch>().await?;
     let max = usize::try_from(call.edge.config.max_value.0).unwrap_or(usize::MAX);
@@ -70,24 +71,24 @@ fn item_of(item: api::PublishItem, value_max: usize) -> Answer<Draft> {
     if value.content_type.len() > limits::CONTENT_TYPE_BYTES
         || value.content_type.chars().any(char::is_control)
     {
-        return Err(bad_body("content_type: at most 255 bytes, no control characters"));
+        return Err(bad_body("content_type: must be at most 255 bytes, without control characters"));
     }
     if let Some(key) = &key {
         check_name(key).map_err(|detail| bad_body(format!("key: {detail}")))?;
     }
     if ttl.is_some_and(|ttl| !(TTL_MIN..=TTL_MAX).contains(&ttl)) {
-        return Err(bad_body(format!("ttl: min={TTL_MIN} max={TTL_MAX}")));
+        return Err(bad_body(format!("ttl: out of range min={TTL_MIN} max={TTL_MAX}")));
     }
     check_headers(&headers)?;
     let content_type = body::named(&value.content_type, &value.bytes);
     Ok(draft(key, ttl, headers, content_type, &value.bytes))
 }
 
-/// Headers that came in JSON.
+/// Validates message headers that were sent in JSON.
 pub fn check_headers(headers: &BTreeMap<String, String>) -> Answer<()> {
     if headers.iter().any(|(name, value)| !is_header(name, value)) {
         return Err(bad_body(
-            "headers: names in small letters, digits and dashes; values without control characters",
+            "headers: names must consist of lowercase letters, digits and dashes, and values must not contain control characters",
         ));
     }
     check_meta(headers)
@@ -110,17 +111,17 @@ pub fn draft(
     }
 }
 
-/// The headers `Coracle-Meta-*`, without that.
+/// Collects the `Coracle-Meta-*` headers, with that prefix removed.
 fn meta(headers: &HeaderMap) -> Answer<BTreeMap<String, String>> {
     let mut found = BTreeMap::new();
     for (name, value) in headers {
         let Some(word) = name.as_str().strip_prefix(META) else { continue };
         let value = utf8(name, value)?;
         if !is_header(word, value) {
-            return Err(Problem::invalid("header", name.as_str(), "letters, digits and dashes").into());
+            return Err(Problem::invalid("header", name.as_str(), "the name must consist of letters, digits and dashes, and the value must not contain control characters").into());
         }
         if found.insert(word.to_owned(), value.to_owned()).is_some() {
-            return Err(Problem::invalid("header", name.as_str(), "given twice").into());
+            return Err(Problem::invalid("header", name.as_str(), "must not be repeated").into());
         }
     }
     check_meta(&found)?;

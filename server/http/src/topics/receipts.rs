@@ -1,4 +1,4 @@
-//! ① ⑦ Receipts as text: the proof of a delivery.
+//! Parses and formats the receipts of subscription deliveries.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -7,14 +7,14 @@ use coracle_recipes::topic::Receipt;
 
 use crate::say::problem::{Answer, bad_query};
 
-/// Before every receipt: the version of its form.
+/// The prefix of every receipt, which gives the version of its format.
 const FORM: &str = "r1:";
 
 pub fn text(receipt: Receipt) -> String {
     format!("{FORM}{}", BASE64.encode(receipt.encode()))
 }
 
-/// Receipts from their texts.
+/// Parses a list of receipts.
 pub fn read(texts: &[String]) -> Answer<Vec<Receipt>> {
     texts.iter().map(|text| receipt(text)).collect()
 }
@@ -22,10 +22,10 @@ pub fn read(texts: &[String]) -> Answer<Vec<Receipt>> {
 pub fn receipt(text: &str) -> Answer<Receipt> {
     let bytes = text.strip_prefix(FORM).and_then(|text| BASE64.decode(text).ok());
     let receipt = bytes.and_then(|bytes| Receipt::decode(&bytes));
-    receipt.ok_or_else(|| bad_query("receipt", "not a receipt of this server"))
+    receipt.ok_or_else(|| bad_query("receipt", "must be a receipt from a subscription delivery"))
 }
 
-/// What became of each.
+/// Pairs each receipt with whether it was settled.
 pub fn results(texts: Vec<String>, settled: &[bool]) -> Vec<api::Settled> {
     let one = |(receipt, settled): (String, &bool)| api::Settled { receipt, ok: *settled };
     texts.into_iter().zip(settled).map(one).collect()

@@ -1,4 +1,4 @@
-//! ① ⑦ Receiving from a durable subscription: at once, when there is something, or as a stream.
+//! Handler for receiving from a durable subscription: immediately, after a wait, or as a stream.
 
 use coracle_api::{Deliveries, HoldFrame};
 use coracle_app::Done;
@@ -28,7 +28,7 @@ pub async fn receive(mut call: Call) -> Answer {
     let receipts = receipts::read(&acks)?;
     let raw = call.format(&[("json", Format::Json), ("raw", Format::Raw)])? == Some(Format::Raw);
     if raw && max.is_some_and(|max| max > 1) {
-        return Err(bad_query("max", "1 with format=raw: a bare body is one message"));
+        return Err(bad_query("max", "must be 1 with format=raw"));
     }
     let (attach, hold) = ephemeral(&mut call)?.map_or((Attach::None, None), |it| (it.attach, it.hold));
     let opening = holds::deliveries(&mut call, hold, raw, !acks.is_empty())?;

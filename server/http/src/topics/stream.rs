@@ -1,4 +1,4 @@
-//! ⑦ Messages that are followed, as frames: one a revision.
+//! Streams a topic's messages to a watcher, with one frame per revision.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ use crate::say::frame::{self, Frames};
 use crate::say::problem::Answer;
 use crate::say::{json, wire};
 
-/// Messages put into words before others of this thread have their turn.
+/// The number of messages serialized before yielding to other tasks.
 const AT_ONCE: usize = 64;
 
-/// Open the stream; whether it may begin is decided before its first byte.
+/// Opens the stream. Any error that prevents it from starting is returned before its first byte.
 pub async fn open(call: Call, subject: String, begin: Option<Begin>, asked: Asked) -> Answer {
     call.query.done()?;
     let Asked { heartbeat, limit, sse, freshness } = asked;
@@ -52,7 +52,7 @@ struct Feed {
     quiet: Instant,
     /// Frames left to send.
     left: Option<u64>,
-    /// Where a client goes on that has read all frames so far. Event ids are positions, too.
+    /// The position from which a client resumes after reading all frames so far. Event IDs are also positions.
     after: u64,
     ended: bool,
 }
@@ -88,7 +88,7 @@ impl Feed {
         Some(self.frames.take())
     }
 
-    /// One frame a revision.
+    /// Writes one frame per revision.
     async fn changes(&mut self, found: &[Found]) {
         for found in found.chunk_by(|one, next| one.place.revision == next.place.revision) {
             if self.left == Some(0) {
@@ -105,7 +105,7 @@ impl Feed {
             self.edge.metrics.events.inc_by(found.len() as u64);
             self.count(after);
         }
-        // The stream may have passed others since, which are not for this client.
+        // The stream may also have skipped revisions that do not concern this client.
         self.after = self.stream.after();
     }
 
@@ -133,7 +133,7 @@ impl Feed {
     }
 }
 
-/// A thousand may have been published together.
+/// Appends the messages as a JSON list. It yields periodically, because a batch can have a thousand messages.
 async fn messages(out: &mut Vec<u8>, found: &[Found]) {
     for (i, found) in found.iter().enumerate() {
         if i % AT_ONCE == AT_ONCE - 1 {

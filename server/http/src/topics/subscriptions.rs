@@ -1,4 +1,4 @@
-//! ① Durable subscriptions: make, look, move, remove; settle what was received, by receipt.
+//! Handlers for durable subscriptions: create, inspect, seek and delete them, and settle their deliveries by receipt.
 
 use coracle_api::{self as api, Code, Problem, Span};
 use coracle_app::topic as app;
@@ -15,19 +15,19 @@ use crate::forms::list::Listing;
 use crate::say::problem::{Answer, bad_body, bad_query};
 use crate::say::respond;
 
-/// Where the name is in `/v1/topics/{topic}/subscriptions/{name}`.
+/// Index of the name segment in `/v1/topics/{topic}/subscriptions/{name}`.
 const SUBSCRIPTION: usize = 4;
 
-/// Shortest and longest visibility; a delay is at most the longest.
+/// The minimum and maximum visibility timeout. The maximum also limits a redelivery delay.
 pub const VISIBILITY_MIN: Span = Span::from_millis_saturating(*topic::VISIBILITY_MS.start());
 pub const VISIBILITY_MAX: Span = Span::from_millis_saturating(*topic::VISIBILITY_MS.end());
 
-/// The subscription in the path.
+/// Parses the subject and the subscription name in the path.
 pub fn name(call: &Call) -> Answer<Name> {
     let subject = subject(call)?;
     let name = call.name(SUBSCRIPTION)?;
     if !topic::is_topic(&name) {
-        return Err(Problem::invalid("path", "name", "tokens with dots between them, without * and >").into());
+        return Err(Problem::invalid("path", "name", "must be dot-separated parts, without * and >").into());
     }
     Ok(Name { subject: subject.into(), name: name.into() })
 }
@@ -37,7 +37,7 @@ pub async fn list(mut call: Call) -> Answer {
     let subject = subject(&call)?;
     let listing = Listing::of(&mut call, &[b"subscriptions", subject.as_bytes()])?;
     let selection = recipes::selection(topic::NAME, &subject)
-        .ok_or_else(|| Problem::new(Code::Internal, "the recipe is not in the list"))?;
+        .ok_or_else(|| Problem::new(Code::Internal, "the topic recipe is not registered"))?;
     if let Some(unchanged) = listing.ready(&mut call, selection).await? {
         return Ok(unchanged);
     }
@@ -84,24 +84,26 @@ pub async fn subscribe(mut call: Call) -> Answer {
     Ok(respond::done(&done, status, &body::subscription(&done.outcome.subscription)))
 }
 
-/// The settings that are asked for, and those of `base` for the rest.
+/// Validates the settings in `config`, taking omitted ones from `base`.
 fn settings(config: api::SubscriptionConfig, base: Settings) -> Answer<Settings> {
     let range = VISIBILITY_MIN..=VISIBILITY_MAX;
     if config.visibility.is_some_and(|visibility| !range.contains(&visibility)) {
-        return Err(bad_body(format!("visibility: min={VISIBILITY_MIN} max={VISIBILITY_MAX}")));
+        return Err(bad_body(format!("visibility: out of range min={VISIBILITY_MIN} max={VISIBILITY_MAX}")));
     }
     if config.max_deliveries.is_some_and(|most| most > topic::DELIVERIES) {
-        return Err(bad_body(format!("max_deliveries: at most {}", topic::DELIVERIES)));
+        return Err(bad_body(format!("max_deliveries: must be at most {}", topic::DELIVERIES)));
     }
     if let Some(dead) = &config.dead_letter
         && (check_name(dead).is_err() || !topic::is_topic(dead))
     {
-        return Err(bad_body("dead_letter: a name of a topic"));
+        return Err(bad_body("dead_letter: must be a topic name"));
     }
     if let Some(filter) = &config.filter
         && (check_name(filter).is_err() || !topic::is_subject(filter))
     {
-        return Err(bad_body("filter: tokens with dots between them; * and > stand for tokens"));
+        return Err(bad_body(
+            "filter: must be dot-separated parts, where * and > are wildcards for whole parts",
+        ));
     }
     Ok(Settings {
         mode: match config.mode {
@@ -148,7 +150,7 @@ pub async fn nack(call: Call) -> Answer {
         let fatal = call.query.flag("fatal")?.unwrap_or(false);
         let reason = call.query.text("reason")?.unwrap_or_default();
         if reason.len() > limits::NAME_BYTES {
-            return Err(bad_query("reason", format!("at most {} bytes", limits::NAME_BYTES)));
+            return Err(bad_query("reason", format!("must be at most {} bytes", limits::NAME_BYTES)));
         }
         let delay = Millis(delay.as_millis());
         Ok(Settle::Nack(Nack { delay, uncounted: !count, fatal, reason: reason.into() }))
@@ -172,10 +174,14 @@ async fn settle(mut call: Call, how: impl FnOnce(&mut Call) -> Answer<Settle>) -
     let (more, bytes) = call.json::<api::Receipts>().await?;
     texts.extend(more.receipts);
     if texts.is_empty() {
-        return Err(bad_query("receipt", "required, here or as receipts in the body"));
+        return Err(bad_query("receipt", "required, either in the query or as receipts in the body"));
     }
     if texts.len() > topic::RECEIPTS {
-        return Err(bad_body(format!("receipts: at most {} actual={}", topic::RECEIPTS, texts.len())));
+        return Err(bad_body(format!(
+            "receipts: must have at most {} items actual={}",
+            topic::RECEIPTS,
+            texts.len()
+        )));
     }
     let receipts = receipts::read(&texts)?;
     let caller = call.caller(&bytes)?;
@@ -186,7 +192,8 @@ async fn settle(mut call: Call, how: impl FnOnce(&mut Call) -> Answer<Settle>) -
         let visibility = visibility.map(|span| Span::from_millis_saturating(span.0));
         return Ok(respond::done(&done, StatusCode::OK, &api::SettledMany { items, visibility, revision }));
     }
-    let detail = format!("settled before, or handed out again since receipts={}", items.len());
+    let detail =
+        format!("the deliveries were already settled or have been redelivered receipts={}", items.len());
     Err(Problem::new(Code::ReceiptStale, detail).with("items", items).at_revision(revision).into())
 }
 

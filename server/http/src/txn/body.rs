@@ -1,4 +1,4 @@
-//! ⑦ What a transaction has done, as JSON.
+//! Serializes the results of a transaction.
 
 use coracle_app::Done;
 use coracle_app::txn::recipe_outcome;
@@ -11,7 +11,7 @@ use http::StatusCode;
 use crate::door::message::Response;
 use crate::say::{json, respond};
 
-/// `words` say what was asked, one for each result.
+/// Builds the response. `words` holds the `op` name for each result.
 pub fn done(done: &Done<TransactionOutcome>, words: &[&str]) -> Response {
     let Done { revision, replayed, outcome: TransactionOutcome { succeeded, results } } = done;
     let mut body = Packer::with_capacity(128 + value_bytes(&done.outcome));
@@ -71,7 +71,7 @@ fn write_result(out: &mut Vec<u8>, word: &str, result: &Outcome) {
     out.push(b'}');
 }
 
-/// What the operations of recipes tell; the others say only that they happened.
+/// Appends the fields of a recipe operation's result. Operations not listed here report only their `op`.
 fn write_recipe_result(out: &mut Vec<u8>, outcome: &recipes::Outcome) {
     match outcome {
         recipes::Outcome::Counter(counter::Outcome::Value(value, previous)) => {

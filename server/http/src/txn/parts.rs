@@ -1,4 +1,4 @@
-//! ① The parts of a transaction: from what was written in JSON to what the log takes.
+//! Validates a transaction's comparisons and operations, and converts them from JSON to the store's commands.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ fn key_of(key: &api::Key) -> Answer<Key> {
 fn checked(key: &api::Key, is_bounded: bool) -> Answer<Key> {
     check_key(key.as_bytes(), is_bounded).map_err(|_| {
         let actual = key.as_bytes().len();
-        bad_body(format!("a key has 1 to {} bytes actual={actual}", limits::KEY_BYTES))
+        bad_body(format!("a key must be 1 to {} bytes actual={actual}", limits::KEY_BYTES))
     })?;
     Ok(Key::new(Family::KV, key.as_bytes()))
 }
@@ -48,7 +48,7 @@ pub fn condition(app: &App, compare: api::Compare) -> Answer<Condition> {
                 condition = *of;
             }
             match condition {
-                api::Condition::Is(..) => return Err(bad_body("a comparison of a comparison")),
+                api::Condition::Is(..) => return Err(bad_body("comparisons cannot be nested")),
                 api::Condition::Exists(exists) => Condition::Exists(key, exists),
                 api::Condition::CreateRevision(r) => Condition::CreateRevision(key, is, Revision(r)),
                 api::Condition::ModRevision(r) => Condition::ModRevision(key, is, Revision(r)),
@@ -65,7 +65,7 @@ pub fn condition(app: &App, compare: api::Compare) -> Answer<Condition> {
     })
 }
 
-/// The operations of a branch.
+/// Converts the operations of one branch.
 pub fn operations(app: &App, list: Vec<api::Operation>) -> Answer<Vec<Operation>> {
     list.into_iter().map(|one| operation(app, one)).collect()
 }
@@ -76,13 +76,13 @@ fn operation(app: &App, operation: api::Operation) -> Answer<Operation> {
         operation => (operation, BTreeMap::new()),
     };
     Ok(match operation {
-        api::Operation::WithHeaders { .. } => return Err(bad_body("headers: given twice")),
+        api::Operation::WithHeaders { .. } => return Err(bad_body("headers: must not be repeated")),
         api::Operation::AckSubscription { topic, subscription, receipt } => {
             let subject = named(app, topic::NAME, &topic)?;
             let name = names::part(app, topic::NAME, (&subject, &subscription));
             let name = name.map_err(|detail| bad_body(format!("subscription: {detail}")))?;
-            let receipt =
-                topics::receipt(&receipt).map_err(|_| bad_body("receipt: not one of a subscription"))?;
+            let receipt = topics::receipt(&receipt)
+                .map_err(|_| bad_body("receipt: must be a receipt from a subscription delivery"))?;
             let name = topic::Name { subject: subject.into(), name: name.into() };
             recipes::Operation::Topic(topic::Operation::Ack(name, receipt)).encode()
         }
@@ -93,7 +93,7 @@ fn operation(app: &App, operation: api::Operation) -> Answer<Operation> {
                 (None, false) => Attach::None,
                 (None, true) => Attach::Keep,
                 (Some(session), false) => Attach::Session(SessionId(session.value())),
-                (Some(_), true) => return Err(bad_body("session and keep_session exclude each other")),
+                (Some(_), true) => return Err(bad_body("session cannot be combined with keep_session")),
             };
             Operation::Put(Put {
                 key: checked(&key, true)?,
@@ -122,7 +122,7 @@ fn operation(app: &App, operation: api::Operation) -> Answer<Operation> {
             let bounds = counter::MIN..=counter::MAX;
             if [Some(delta), min, max].into_iter().flatten().any(|number| !bounds.contains(&number)) {
                 let (least, most) = bounds.into_inner();
-                return Err(bad_body(format!("delta, min, max: whole numbers min={least} max={most}")));
+                return Err(bad_body(format!("delta, min, max: must be integers min={least} max={most}")));
             }
             counter::add(&counter, delta, min, max).encode()
         }
@@ -160,7 +160,7 @@ fn operation(app: &App, operation: api::Operation) -> Answer<Operation> {
     })
 }
 
-/// What gives a claim back: by the session that holds it, and only that grant if there is a token.
+/// Builds the operation that releases `session`'s claim. With a `token`, it releases only that grant.
 fn release(
     app: &App,
     holding: api::Holding,
@@ -186,7 +186,7 @@ fn release(
     })
 }
 
-/// A value within its bounds, as it is stored.
+/// Checks a value's size and content type, and converts it to its stored form.
 fn carried(app: &App, value: &api::Value) -> Answer<(ContentType, Value)> {
     let max = usize::try_from(app.config.max_value.0).unwrap_or(usize::MAX);
     if value.bytes.len() > max {
@@ -195,7 +195,7 @@ fn carried(app: &App, value: &api::Value) -> Answer<(ContentType, Value)> {
     if value.content_type.len() > limits::CONTENT_TYPE_BYTES
         || value.content_type.chars().any(char::is_control)
     {
-        return Err(bad_body("content_type: at most 255 bytes, no control characters"));
+        return Err(bad_body("content_type: must be at most 255 bytes, without control characters"));
     }
     Ok((content_type(&value.content_type, &value.bytes), Value::from(&*value.bytes)))
 }

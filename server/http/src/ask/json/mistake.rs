@@ -1,4 +1,4 @@
-//! ① What is wrong with a JSON body, in the words of its schema and never in those of Rust.
+//! Explains why a JSON body is invalid in terms of its schema, without mentioning Rust types.
 
 use schemars::generate::SchemaSettings;
 use schemars::{Schema, SchemaGenerator};
@@ -6,16 +6,17 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use serde_path_to_error::{Error, Segment};
 
-/// How serde begins where it goes on to name a type.
+/// Prefixes of the serde messages that go on to name a Rust type.
 const OF_TYPES: &[&str] =
     &["invalid type", "invalid value", "invalid length", "unknown variant", "data did not match"];
 
-/// Of a text that is no JSON.
+/// Describes a JSON syntax error.
 pub fn broken(error: &serde_json::Error) -> String {
-    format!("not the JSON expected here: {error}").replace("EOF while parsing", "it ends within")
+    format!("invalid JSON body: {error}")
+        .replace("EOF while parsing", "unexpected end of input while parsing")
 }
 
-/// The field, and what belongs there.
+/// Describes a deserialization error by the path of the field and the value expected there.
 pub fn explain(
     text: &str,
     error: &Error<serde_json::Error>,
@@ -27,7 +28,7 @@ pub fn explain(
     let (path, error) = (error.path(), error.inner());
     let said = error.to_string();
     let said = said.rsplit_once(" at line ").map_or(&*said, |(said, _)| said);
-    // The text is JSON, but serde_json finds fault with its syntax where a number stands for a word.
+    // The text is valid JSON, but `serde_json` reports a number in place of an enum string as a syntax error.
     let is_of_type =
         (error.is_syntax() && !said.contains("escape")) || OF_TYPES.iter().any(|it| said.starts_with(it));
     let what = if is_of_type {
@@ -42,7 +43,7 @@ pub fn explain(
     if path.iter().next().is_none() { what } else { format!("{path}: {what}") }
 }
 
-/// The schemas of which a value has to fit one.
+/// Returns the alternatives of an `anyOf` or `oneOf` schema, or the schema itself.
 fn choices(schema: &Value) -> Vec<&Value> {
     match schema["anyOf"].as_array().or(schema["oneOf"].as_array()) {
         Some(list) => list.iter().flat_map(choices).collect(),
@@ -64,21 +65,21 @@ fn expected(schema: &Value) -> String {
         choices.iter().flat_map(|it| it["enum"].as_array().into_iter().flatten().chain(it.get("const")));
     let words: Vec<_> = words.filter(|word| word.is_string()).map(Value::to_string).collect();
     if !words.is_empty() {
-        return format!("one of {} is expected", words.join(", "));
+        return format!("expected one of {}", words.join(", "));
     }
     let kinds = choices.iter().filter_map(|it| kind(it)).collect::<Vec<_>>().join(" or ");
     if let Some(example) = choices.iter().find_map(|it| it["examples"].get(0)) {
-        format!("{kinds} is expected, such as {example}")
+        format!("expected {kinds}, such as {example}")
     } else if let Some(fields) = choices.iter().find_map(|it| it["properties"].as_object()) {
         let fields: Vec<_> = fields.keys().map(String::as_str).collect();
-        format!("{kinds} is expected; its fields are {}", fields.join(", "))
+        format!("expected {kinds} with fields from: {}", fields.join(", "))
     } else {
-        format!("{kinds} is expected")
+        format!("expected {kinds}")
     }
 }
 
 fn kind(schema: &Value) -> Option<&'static str> {
-    // What may be left out has `null` as its second type.
+    // An optional field has `null` as its second type.
     Some(match schema["type"].as_str().or(schema["type"][0].as_str()) {
         Some("null") => return None,
         Some("object") => "an object",
@@ -88,12 +89,12 @@ fn kind(schema: &Value) -> Option<&'static str> {
         Some("boolean") => "true or false",
         Some("number") => "a number",
         Some("integer") => match schema["format"].as_str() {
-            Some("uint8") => "a small whole number from 0",
-            Some("uint16") => "a whole number from 0 to 65535",
-            Some("uint32") => "a whole number from 0 to 4294967295",
-            _ if schema["minimum"] == 0 => "a whole number from 0",
-            _ => "a whole number",
+            Some("uint8") => "a small non-negative integer",
+            Some("uint16") => "an integer from 0 to 65535",
+            Some("uint32") => "an integer from 0 to 4294967295",
+            _ if schema["minimum"] == 0 => "a non-negative integer",
+            _ => "an integer",
         },
-        _ => "another value",
+        _ => "a different value",
     })
 }

@@ -1,4 +1,4 @@
-//! ① The depth and the item count of a JSON body, checked in one pass before anything is allocated for it.
+//! Limits the depth and the item count of a JSON body, in one pass before anything is allocated for it.
 
 use crate::say::problem::{Answer, bad_body, too_large};
 
@@ -9,7 +9,7 @@ pub const ITEMS: usize = 128 * 1024;
 /// The depth of the fields of an operation or message: `{"then":[{"value":…}]}`.
 const FIELD_DEPTH: usize = 3;
 
-/// The `value` of an operation or message counts as one item, because it is kept as bytes.
+/// Checks both limits. The `value` of an operation or message counts as one item, because it is kept as bytes.
 pub fn check(json: &[u8]) -> Answer<()> {
     let (mut depth, mut items) = (0usize, 0);
     let (mut in_string, mut is_escaped, mut in_list, mut in_value) = (false, false, false, false);
@@ -22,7 +22,9 @@ pub fn check(json: &[u8]) -> Answer<()> {
             _ if in_string => {}
             b'"' => (in_string, string) = (true, at),
             b':' if depth == FIELD_DEPTH => in_value = in_list && json[string..].starts_with(b"\"value\""),
-            b'[' | b'{' if depth == DEPTH => return Err(bad_body(format!("nested too deeply max={DEPTH}"))),
+            b'[' | b'{' if depth == DEPTH => {
+                return Err(bad_body(format!("the JSON is nested too deeply max={DEPTH}")));
+            }
             b'[' | b'{' => {
                 depth += 1;
                 if depth == FIELD_DEPTH - 1 {

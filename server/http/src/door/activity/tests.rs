@@ -1,4 +1,4 @@
-//! The limits of connections, with a clock that is moved by hand.
+//! Tests the connection timeouts with a manually advanced clock.
 
 use super::*;
 
@@ -22,7 +22,7 @@ fn a_length_beside_a_coding_is_seen() {
     head(&format!("{put}CONTENT-length: 3\r\n\r\n"));
     assert!(activity.take_head(true));
     head(&format!("{put}\r\n3\r\nContent-Length: 3\r\n"));
-    assert!(!activity.take_head(true), "what stands in the body is not in the head");
+    assert!(!activity.take_head(true), "a header line in the body does not count");
     head("PUT / HTTP/1.1\r\nContent-Length: 3\r\n\r\n");
     assert!(!activity.take_head(false));
     assert!(activity.head.lock().unwrap().is_empty());
@@ -38,7 +38,7 @@ fn a_silent_connection_is_closed_after_the_header_timeout() {
     sweep.look();
     assert_eq!(activity.ordered(), Order::Close);
     sweep.stop();
-    assert_eq!(activity.ordered(), Order::Close, "finishing is less than closing");
+    assert_eq!(activity.ordered(), Order::Close, "Drain does not override Close");
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! ① The body of an HTTP/2 request: its unread DATA frames, joined in one buffer.
+//! Buffers the body of an HTTP/2 request by joining its unread DATA frames.
 //!
-//! The connection moves frames into the buffer as they arrive. The client gets its flow-control window back only when the
-//! handler reads the bytes, so the buffers of a connection never hold more than its window.
+//! The connection moves frames into the buffer as they arrive. The client gets its flow-control window back only when
+//! the handler reads the bytes, so the buffers of a connection never hold more than its window.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

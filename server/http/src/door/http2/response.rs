@@ -1,4 +1,4 @@
-//! ⑦ The response on one HTTP/2 stream. Its handler or body is dropped as soon as the client resets the stream.
+//! Sends the response on one HTTP/2 stream. The handler or body is dropped as soon as the client resets the stream.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,6 +1,6 @@
-//! What Linux knows of the other end of a TCP connection, asked as `ss` does: see `sock_diag(7)`.
+//! Queries Linux for the state of a TCP connection through netlink, as `ss` does. See `sock_diag(7)`.
 //!
-//! `getsockopt(TCP_INFO)` tells the same, but neither socket2 nor rustix offers it.
+//! `getsockopt(TCP_INFO)` returns the same data, but neither socket2 nor rustix exposes it.
 
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
@@ -21,7 +21,7 @@ const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
 const INET_DIAG_INFO: u16 = 2;
-/// Sizes of `nlmsghdr`, of that with `inet_diag_req_v2`, and of `inet_diag_msg`.
+/// Sizes of `nlmsghdr`, of `nlmsghdr` plus `inet_diag_req_v2`, and of `inet_diag_msg`.
 const HEADER: usize = 16;
 const REQUEST: u32 = 72;
 const MESSAGE: usize = 72;
@@ -31,19 +31,22 @@ const ZERO_WINDOW: u8 = 4;
 const LAST_DATA_RECV: usize = 52;
 const LAST_ACK_RECV: usize = 56;
 
-/// Whether the other end has closed by now, even behind bytes that nobody has read.
+/// Whether the client has closed the connection, even if unread bytes remain.
 pub fn is_closed(tcp: &TcpStream) -> bool {
     let mut asked = [PollFd::new(tcp, PollFlags::RDHUP)];
     poll(&mut asked, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
 }
 
-/// The outage that a probed connection outlives. It takes the place of the number of probes: see tcp(7).
+/// Sets the longest outage that a probed connection survives (`TCP_USER_TIMEOUT`). It overrides the probe count; see
+/// tcp(7).
 pub fn set_patience(socket: &Socket, patience: Option<Duration>) -> io::Result<()> {
     socket.set_tcp_user_timeout(patience)
 }
 
+/// Returns the state of the connection's remote end.
+///
 /// # Errors
-/// The connection has ended, or this process may not ask.
+/// Fails if the connection has ended, or if this process may not use netlink.
 pub fn other_end(tcp: &TcpStream) -> io::Result<OtherEnd> {
     static NETLINK: Mutex<Option<Socket>> = Mutex::new(None);
     let request = request(tcp.local_addr()?, tcp.peer_addr()?, SockRef::from(tcp).cookie()?);
@@ -56,12 +59,12 @@ pub fn other_end(tcp: &TcpStream) -> io::Result<OtherEnd> {
         )
     };
     let mut netlink = kept.take().map_or_else(open, Ok)?;
-    // The kernel has answered when `send` returns.
+    // The reply is already queued when `send` returns.
     netlink.send(&request)?;
     let mut answer = [0; 1024];
     let length = netlink.read(&mut answer)?;
     *kept = Some(netlink);
-    parse(&answer[..length]).ok_or_else(|| io::Error::other("sock_diag does not know the connection"))
+    parse(&answer[..length]).ok_or_else(|| io::Error::other("sock_diag did not find the connection"))
 }
 
 fn request(local: SocketAddr, peer: SocketAddr, cookie: u64) -> Vec<u8> {
@@ -87,7 +90,7 @@ fn request(local: SocketAddr, peer: SocketAddr, cookie: u64) -> Vec<u8> {
         }
     }
     out.extend(interface.to_ne_bytes());
-    // Without the cookie the listening socket would answer for a connection that has ended.
+    // Without the cookie, the listening socket would match in place of a connection that has ended.
     #[allow(clippy::cast_possible_truncation, reason = "the two halves")]
     out.extend([cookie as u32, (cookie >> 32) as u32].into_iter().flat_map(u32::to_ne_bytes));
     out

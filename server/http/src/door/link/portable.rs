@@ -1,4 +1,4 @@
-//! What systems other than Linux tell of the other end of a TCP connection: that it has closed, but not that it is silent.
+//! Socket checks for systems other than Linux. They can detect a closed connection, but not a silent client.
 
 use std::io::{self, ErrorKind};
 use std::mem::MaybeUninit;
@@ -11,7 +11,8 @@ use tokio::net::TcpStream;
 
 use super::{OtherEnd, PROBES};
 
-/// Whether the other end has closed by now; behind bytes that nobody has read, once the runtime has heard of it.
+/// Whether the client has closed the connection. If unread bytes remain, this is true only once tokio has seen the
+/// close.
 pub fn is_closed(tcp: &TcpStream) -> bool {
     match SockRef::from(tcp).peek(&mut [MaybeUninit::uninit()]) {
         Ok(0) => true,
@@ -20,7 +21,7 @@ pub fn is_closed(tcp: &TcpStream) -> bool {
     }
 }
 
-/// The outage that a probed connection outlives, as a number of probes: there is one a second.
+/// Sets the longest outage that a probed connection survives, as a number of probes at one per second.
 pub fn set_patience(socket: &Socket, patience: Option<Duration>) -> io::Result<()> {
     if !socket.keepalive()? {
         return Ok(());

@@ -1,4 +1,4 @@
-//! ① The presence of one caller that waits or holds.
+//! Tracks whether a client that waits for or holds something is still reachable.
 
 use std::future::poll_fn;
 use std::io::ErrorKind;
@@ -12,29 +12,30 @@ use tokio::time::Instant;
 
 use super::{Link, OtherEnd, PROBE_AFTER, PROBES, Pause, kernel};
 
-/// No machine that answers its probes is silent for longer.
+/// A machine that acknowledges its probes is never silent for longer than this.
 const SILENCE: Duration = PROBE_AFTER.saturating_add(Duration::from_millis(500));
-/// A caller that waits is gone after so much silence.
+/// A waiting client is considered gone after this much silence.
 const GONE_AFTER: Duration = PROBE_AFTER.saturating_add(Duration::from_secs(PROBES as u64));
 
-/// Nobody is there to be answered.
+/// The client has disconnected or is unreachable, so no response can be sent.
 #[derive(Debug, thiserror::Error)]
-#[error("the caller is gone")]
+#[error("the client has disconnected")]
 pub struct Gone;
 
-/// The connection is probed for as long as this lives.
+/// Keeps TCP keepalive enabled on a connection until dropped.
 pub struct Presence(Weak<Link>);
 
 impl Presence {
-    /// Of a caller that holds something: its connection outlives every outage that the claim does.
+    /// For a client that holds a claim. The connection survives every outage that the claim survives.
     pub fn holding(link: Weak<Link>, ttl: Duration, idle_timeout: Duration) -> Self {
-        // The kernel's patience also ends a reader that is only slow, so it is as short as the ttl only where nothing else
-        // would notice a loss.
+        // The user timeout also disconnects a client that merely reads slowly. So it is as short as the TTL only if
+        // there is no other way to detect a dead client.
         let is_visible = link.upgrade().is_some_and(|link| other_end(&link).is_some());
         Self::listening(link, if is_visible { ttl.max(idle_timeout) } else { ttl })
     }
 
-    /// Of a caller that only listens, and would not notice that it was given up: its connection outlives such an outage.
+    /// For a client that only reads, and would not notice being disconnected. The connection survives an outage of
+    /// `outage`, up to 24 hours.
     pub fn listening(link: Weak<Link>, patience: Duration) -> Self {
         Self::new(link, Some(patience.min(Duration::from_hours(24)) + PROBE_AFTER))
     }
@@ -64,8 +65,8 @@ impl Listener for Presence {
     }
 }
 
-/// Go on with a wait only while its caller is there. It rests while that is in doubt, and is dropped when the caller is
-/// gone, which takes back what was asked for.
+/// Polls `wait` only while the client is reachable. The wait is paused while a probe is unacknowledged, and is dropped
+/// once the client is gone, which cancels its request.
 pub fn while_there<F: Future + Unpin>(
     link: Weak<Link>,
     mut wait: F,
@@ -74,7 +75,7 @@ pub fn while_there<F: Future + Unpin>(
     let (mut pause, mut has_yielded) = (Pause::default(), true);
     poll_fn(move |context| {
         let link = presence.0.upgrade().ok_or(Gone)?;
-        // hyper looks whether an HTTP/2 stream was reset only when its answer is not ready.
+        // hyper checks for a reset of an HTTP/2 stream only while the response is pending, so yield once.
         if link.multiplexed && !std::mem::take(&mut has_yielded) {
             has_yielded = true;
             context.waker().wake_by_ref();
@@ -94,7 +95,7 @@ pub fn while_there<F: Future + Unpin>(
     })
 }
 
-/// For how long the other end has been silent, if it owes an acknowledgement.
+/// Returns how long the client has been silent, if an acknowledgement is overdue.
 fn missed_for(link: &Link) -> Option<Duration> {
     let end = other_end(link)?;
     (end.is_overdue || (end.silence > SILENCE && !end.is_full)).then_some(end.silence)
@@ -109,7 +110,8 @@ fn other_end(link: &Link) -> Option<OtherEnd> {
         && !link.is_closed()
     {
         WARNED.call_once(|| {
-            tracing::warn!(%error, "cannot ask the kernel about connections (AF_NETLINK): a machine that is lost keeps what it holds for up to three times the ttl");
+            tracing::warn!(%error, "cannot query the kernel for connection state (AF_NETLINK); a client whose machine fails will keep \
+                its claims for up to three times their TTL");
         });
     }
     end.ok()

@@ -1,5 +1,7 @@
-//! Metrics of what the state holds. The only names of clients in any label are those of queues and
-//! subscriptions that the caller may read, and they are bounded.
+//! Metrics about the contents of the replicated state.
+//!
+//! The only client-chosen names in labels are those of queues and subscriptions that the caller may read, and their
+//! number is bounded.
 
 use coracle_app::access::Sight;
 use coracle_app::census::{Backlog, Count, Locks, Queues, Subscriptions};
@@ -16,12 +18,12 @@ pub fn state(page: &mut Page, status: &Status, figures: &Figures, contents: &Con
     let families = contents.families.iter();
     let families =
         families.map(|(family, bytes)| (labels(&[("family", coracle_recipes::word(*family))]), bytes));
-    page.gauges("state_family_bytes", "Live bytes by what they are of", families);
-    page.gauge("quota_bytes", "The quota", status.settings.quota_bytes);
-    page.gauge("history_changes", "Changes kept", contents.history.changes);
-    page.gauge("history_bytes", "Bytes of changes kept", contents.history.bytes);
-    page.gauge("keys", "Keys of the key-value family", contents.keys);
-    page.gauge("sessions", "Living sessions", contents.sessions);
+    page.gauges("state_family_bytes", "Live bytes by resource type", families);
+    page.gauge("quota_bytes", "Storage quota", status.settings.quota_bytes);
+    page.gauge("history_changes", "Changes retained in the history", contents.history.changes);
+    page.gauge("history_bytes", "Size of the retained history", contents.history.bytes);
+    page.gauge("keys", "Keys in the key-value store", contents.keys);
+    page.gauge("sessions", "Live sessions", contents.sessions);
     page.counter("sessions_expired", "Sessions this node has expired as leader", figures.sessions_expired);
 }
 
@@ -42,12 +44,12 @@ pub fn census(
         ages.filter_map(|(family, at)| Some((labels(&[("family", family)]), at?.elapsed().as_secs_f64())));
     page.gauges(
         "census_age_seconds",
-        "Time since the count of all locks, queues or subscriptions began that is shown",
+        "Time since the reported count of locks, queues or subscriptions started",
         ages,
     );
     if let Some(Count { sum, .. }) = locks {
         page.gauge("locks", "Locks that are held, waited for or configured", sum.all);
-        page.gauge("lock_waiters", "Claims in the lines of all locks", sum.waiters);
+        page.gauge("lock_waiters", "Waiters across all locks", sum.waiters);
     }
     if let Some(Count { sum, .. }) = queues {
         all_queues(page, sum);
@@ -66,7 +68,7 @@ fn all_subscriptions(page: &mut Page, sum: &Subscriptions) {
     page.gauge("subscription_oldest_seconds", help, sum.oldest.as_secs_f64());
     page.gauge(
         "subscription_dead_messages",
-        "Messages that the existing subscriptions have given up",
+        "Messages that the existing subscriptions gave up delivering",
         sum.dead,
     );
     let help = "Times that retention removed unconsumed messages of the existing subscriptions";
@@ -96,7 +98,7 @@ fn all_queues(page: &mut Page, queues: &Queues) {
     let messages = states.into_iter().zip(queues.messages).chain([("dead", queues.dead)]);
     let messages = messages.map(|(state, count)| (labels(&[("state", state)]), count));
     page.gauges("queue_messages", "Messages in all queues", messages);
-    let help = "Age of the oldest message of all queues, but for dead letters";
+    let help = "Age of the oldest message across all queues, except dead letters";
     page.gauge("queue_oldest_seconds", help, queues.oldest.as_secs_f64());
     let help = "Age of the oldest message of the queues that have ready messages, except dead letters";
     page.gauge("queue_backlog_oldest_seconds", help, queues.oldest_of_backlog.as_secs_f64());
@@ -114,7 +116,7 @@ fn named_queues(page: &mut Page, queues: &Queues, sight: &Sight) {
     page.gauges("named_queue_messages", "Messages in a queue", messages);
     page.gauge(
         "unnamed_queues",
-        "Queues with messages that are not named",
+        "Non-empty queues that have no per-queue series",
         queues.unnamed + (queues.named().count() - named().count()) as u64,
     );
 }

@@ -1,4 +1,4 @@
-//! Metrics of replication: this node's place in the cluster, its log and checkpoint, the members.
+//! Metrics about replication: this node's Raft state, its log and checkpoint, and the cluster members.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -14,44 +14,49 @@ pub fn consensus(page: &mut Page, status: &Status, figures: &Figures) {
     page.gauges("cluster_info", "Always 1, with the cluster that this node belongs to", [(identity, 1)]);
     page.gauge("epoch", "When the cluster was last restored, in seconds since 1970, or 0", status.epoch);
     page.flag("server_has_leader", "Whether a leader is known", status.leader.is_some());
-    page.flag("is_leader", "Whether this node leads", status.leader == Some(status.id));
-    page.counter("leader_changes", "Times that a leader was found or lost", figures.leader_changes);
+    page.flag("is_leader", "Whether this node is the leader", status.leader == Some(status.id));
+    page.counter("leader_changes", "Times that this node found or lost a leader", figures.leader_changes);
     page.counter(
         "restore_conflicts",
         "Connection attempts between a restored cluster and the cluster that it replaces",
         figures.restore_conflicts,
     );
-    page.flag("diverged", "Whether a replica has another state hash", status.diverged);
-    page.gauge("feature_level", "Level of the rules that are in force", figures.level.0);
-    page.gauge("raft_term", "Term of this node", status.term);
-    page.gauge("raft_last_log_index", "Last entry in the log", status.last_log);
-    let help = "Last entry that the log has forgotten: who has less needs a snapshot";
+    page.flag("diverged", "Whether a replica has a different state hash", status.diverged);
+    page.gauge("feature_level", "Current feature level of the cluster", figures.level.0);
+    page.gauge("raft_term", "Raft term of this node", status.term);
+    page.gauge("raft_last_log_index", "Index of the last entry in the log", status.last_log);
+    let help =
+        "Index of the last entry purged from the log; a member that is further behind needs a snapshot";
     page.gauge("raft_purged_index", help, status.purged);
-    page.gauge("raft_committed_index", "Last entry known to be committed", status.committed);
-    page.gauge("raft_applied_index", "Last entry applied", status.applied);
-    page.counter("raft_proposals", "Proposals that this node took as leader", figures.proposed);
+    page.gauge("raft_committed_index", "Index of the last entry known to be committed", status.committed);
+    page.gauge("raft_applied_index", "Index of the last entry applied", status.applied);
+    page.counter("raft_proposals", "Proposals that this node accepted as leader", figures.proposed);
     page.counter("raft_proposals_committed", "Entries that this node saw committed", figures.committed);
     page.counter("raft_proposals_applied", "Entries that this node has applied", figures.applied);
-    page.counter("raft_proposals_failed", "Proposals that the log did not take", figures.failed);
-    page.gauge("proposals_pending", "Proposals under way", figures.pending);
+    page.counter("raft_proposals_failed", "Proposals that the log rejected", figures.failed);
+    page.gauge("proposals_pending", "Proposals waiting for a result", figures.pending);
     page.histogram("apply_duration_seconds", "Time to apply one batch of entries", &figures.apply_micros);
 }
 
 pub fn storage(page: &mut Page, status: &Status, figures: &Figures) {
     let Figures { wal, checkpoint, snapshots, .. } = figures;
-    page.histogram("wal_fsync_duration_seconds", "Time of one fsync of the log", &wal.sync_micros);
+    page.histogram("wal_fsync_duration_seconds", "Write-ahead log fsync latency", &wal.sync_micros);
     page.counter("wal_entries", "Entries written to the log", wal.entries());
     page.counter("wal_written_bytes", "Bytes written to the log", wal.bytes());
-    page.counter("wal_segments", "Files of the log begun behind a full one", wal.segments());
-    page.flag("log_full", "Whether the log has no space", status.full);
-    page.flag("state_full", "Whether checkpoints have no space", status.state_full);
-    page.gauge("checkpoint_index", "Last entry in the durable checkpoint", status.checkpointed);
-    let help = "Time since the checkpoint last had every change";
+    page.counter(
+        "wal_segments",
+        "Log segment files started because the previous one was full",
+        wal.segments(),
+    );
+    page.flag("log_full", "Whether there is no disk space for the log", status.full);
+    page.flag("state_full", "Whether there is no disk space for checkpoints", status.state_full);
+    page.gauge("checkpoint_index", "Index of the last entry in the durable checkpoint", status.checkpointed);
+    let help = "Time since the checkpoint last contained every change";
     page.gauge("checkpoint_age_seconds", help, figures.checkpoint_age.as_secs_f64());
     page.counter("checkpoints", "Checkpoints written", checkpoint.written.load(Relaxed));
     page.counter("checkpoint_seconds", "Time spent in checkpoints", seconds(checkpoint.micros.sum()));
-    page.histogram("checkpoint_duration_seconds", "Time of one checkpoint", &checkpoint.micros);
-    let help = "Snapshots made for members that were away for too long";
+    page.histogram("checkpoint_duration_seconds", "Time to write one checkpoint", &checkpoint.micros);
+    let help = "Snapshots created for members that are far behind";
     page.counter("snapshots_spooled", help, snapshots.spooled.load(Relaxed));
     page.counter(
         "snapshots_installed",
@@ -64,17 +69,25 @@ pub fn members(page: &mut Page, figures: &Figures) {
     let of = |one: &MemberFigures| labels(&[("member", &one.id.to_string()), ("name", &one.name)]);
     let all = || figures.members.iter();
     let up = all().map(|one| (of(one), u8::from(one.is_reached)));
-    page.gauges("member_up", "Whether this node reaches a member", up);
-    page.gauges("member_voter", "Whether a member votes", all().map(|one| (of(one), u8::from(one.voter))));
+    page.gauges("member_up", "Whether this node is connected to a member", up);
+    page.gauges(
+        "member_voter",
+        "Whether a member is a voter",
+        all().map(|one| (of(one), u8::from(one.voter))),
+    );
     let lags = all().filter_map(|one| Some((of(one), one.lag?)));
-    page.gauges("member_lag_entries", "Entries that a member lacks, as the leader sees it", lags);
+    page.gauges(
+        "member_lag_entries",
+        "Replication lag of a member in log entries, reported by the leader",
+        lags,
+    );
     let silences = all().map(|one| (of(one), one.silence.as_secs_f64()));
-    page.gauges("member_last_contact_seconds", "Time since a member last answered this node", silences);
+    page.gauges("member_last_contact_seconds", "Time since a member last responded to this node", silences);
     let clocks = figures.clocks.iter().map(|(member, ahead)| {
         let by = Duration::from_millis(ahead.unsigned_abs()).as_secs_f64();
         (labels(&[("member", &member.to_string())]), if *ahead < 0 { -by } else { by })
     });
-    let help = "How far the clock of a voter is ahead of log time, as the leader sees it";
+    let help = "How far a voter's clock is ahead of log time, reported by the leader";
     page.gauges("clock_ahead_seconds", help, clocks);
     let trips = figures.traffic.iter().map(|(peer, class, traffic)| {
         let class = format!("{class:?}").to_ascii_lowercase();

@@ -1,11 +1,11 @@
-//! The text that is scraped: `OpenMetrics`, and the format of Prometheus that came before it.
+//! Writes metrics in the `OpenMetrics` text format, and converts them to the older Prometheus text format.
 
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
 use coracle_raft::wal::Histogram;
 
-/// Metrics one after the other. Names are given without `coracle_`, and counters without `_total`.
+/// Appends metrics to a scrape response. Names are given without `coracle_`, and counters without `_total`.
 pub struct Page(pub String);
 
 impl Page {
@@ -17,12 +17,12 @@ impl Page {
         self.gauge(name, help, u8::from(is_so));
     }
 
-    /// A gauge that is not always known.
+    /// Writes a gauge that has no sample if its value is unknown.
     pub fn maybe(&mut self, name: &str, help: &str, value: Option<impl Display>) {
         self.gauges(name, help, value.map(|value| (String::new(), value)));
     }
 
-    /// Values with their [`labels`].
+    /// Writes a gauge with one sample per label set. Format the labels with [`labels`].
     pub fn gauges(
         &mut self,
         name: &str,
@@ -39,7 +39,7 @@ impl Page {
         self.counters(name, help, [(String::new(), value)]);
     }
 
-    /// Counters with their [`labels`].
+    /// Writes a counter with one sample per label set. Format the labels with [`labels`].
     pub fn counters(
         &mut self,
         name: &str,
@@ -52,7 +52,7 @@ impl Page {
         }
     }
 
-    /// Of microseconds, shown in seconds.
+    /// Writes a histogram of microseconds, converted to seconds.
     pub fn histogram(&mut self, name: &str, help: &str, micros: &Histogram) {
         self.head(name, help, "histogram");
         let mut count = 0;
@@ -74,7 +74,7 @@ pub fn seconds(micros: u64) -> f64 {
     Duration::from_micros(micros).as_secs_f64()
 }
 
-/// `{name="value",…}`. A value stays text, whatever it holds.
+/// Formats `{name="value",…}`, escaping the values.
 pub fn labels(pairs: &[(&str, &str)]) -> String {
     let pair = |(name, value): &(&str, &str)| {
         format!("{name}=\"{}\"", value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
@@ -82,7 +82,7 @@ pub fn labels(pairs: &[(&str, &str)]) -> String {
     format!("{{{}}}", pairs.iter().map(pair).collect::<Vec<_>>().join(","))
 }
 
-/// The same samples in the text format 0.0.4, where a counter is described by the name of its samples.
+/// Converts `OpenMetrics` text to the text format 0.0.4, in which a counter's `HELP` and `TYPE` lines include `_total`.
 pub fn classic(open: &str) -> String {
     let mut text = String::with_capacity(open.len());
     let mut help = "";

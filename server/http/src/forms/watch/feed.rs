@@ -1,7 +1,8 @@
-//! ⑦ An open watch as bytes: frames, and large ones in pieces.
+//! Serializes an open watch into frames, and sends large frames in pieces.
 //!
-//! A large frame waits in [`coracle_app::unsent`], and others who watch the same send the same one ([`crate::say::made`]). One that
-//! had to go from there, because its client did not read, is made again when the client reads on.
+//! A large frame is held in [`coracle_app::unsent`], and watches with the same selection share it through
+//! [`crate::response::frame_cache`]. If it is evicted because the client stopped reading, it is rebuilt when the client
+//! resumes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +19,12 @@ use crate::say::frame::Frames;
 use crate::say::made::{Kind, What};
 use crate::say::{json, wire};
 
-/// See the module.
+/// Produces the response bytes of one watch.
 pub struct Feed {
     edge: Edge,
     stream: Stream<Keys>,
     told: Told,
-    /// Others who watch the same send the same frames.
+    /// Whether frames can be shared with other watches of the same selection.
     shares: bool,
     frames: Frames,
     heartbeat: Duration,
@@ -31,24 +32,24 @@ pub struct Feed {
     quiet: Instant,
     at: At,
     begun: Option<Begun>,
-    /// The first change with a trace among the frames that were made last.
+    /// The first traced change among the most recently built frames.
     traced: Option<Revision>,
     ended: bool,
 }
 
-/// How far the frames go that were made.
+/// The watch's progress after the frames built so far.
 #[derive(Clone, Copy)]
 struct At {
     /// Frames left to send.
     left: Option<u64>,
-    /// Where a client goes on that has read all of them.
+    /// The revision from which a client resumes after reading all of those frames.
     after: Revision,
 }
 
-/// Large frames of which the client has got a part.
+/// Large frames that the client has partly received.
 struct Begun {
     rest: Rest,
-    /// Where the stream was before it made them, if they can be made again.
+    /// The stream's position before it built the frames, if they can be rebuilt.
     before: Option<(Position, At)>,
 }
 
@@ -74,7 +75,7 @@ impl Feed {
 
     /// The next bytes to send; `None` ends the stream.
     pub async fn next(&mut self) -> Option<Result<Bytes, TooSlow>> {
-        // Of what is made next, the client has so much.
+        // How many bytes of the rebuilt frames the client has already received.
         let mut known = 0;
         loop {
             if let Some(mut begun) = self.begun.take() {
@@ -95,10 +96,10 @@ impl Feed {
             let before = self.stream.position().map(|position| (position, self.at));
             let traced = self.traced.take();
             let Some(bytes) = self.make().await else {
-                // What came behind the known part is history no more.
+                // The rest of the partly sent frames has been compacted.
                 return (known > 0).then(|| Err(self.cut()));
             };
-            // History that has come with a snapshot meanwhile has no traces: these are not the same bytes.
+            // History that was replaced by a snapshot in the meantime has no traces, so the rebuilt bytes differ.
             if known > 0 && traced.is_some() && self.traced != traced {
                 return Some(Err(self.cut()));
             }
@@ -113,7 +114,8 @@ impl Feed {
         }
     }
 
-    /// End in the middle of a frame, as a lost connection would: the client resumes behind the last whole one.
+    /// Ends the stream in the middle of a frame, like a lost connection. The client resumes after the last complete
+    /// frame.
     fn cut(&mut self) -> TooSlow {
         if !std::mem::replace(&mut self.ended, true) {
             self.edge.metrics.lagged.inc();
@@ -121,7 +123,7 @@ impl Feed {
         TooSlow
     }
 
-    /// One or more whole frames.
+    /// Waits for and builds one or more complete frames. Returns `None` at the end of the stream.
     async fn make(&mut self) -> Option<Bytes> {
         while self.frames.is_empty() {
             if self.ended {
@@ -171,13 +173,13 @@ impl Feed {
         self.at = At { left: self.at.left.map(|left| left.saturating_sub(1)), after };
     }
 
-    /// One frame a revision, for those that have something within the scope.
+    /// Writes one frame for each revision that has an event within the scope.
     fn changes(&mut self, changes: &[Arc<Change>]) {
         for change in changes {
             if self.at.left == Some(0) {
                 return;
             }
-            // It comes alone.
+            // The stream delivers a large change on its own, so its frame can be shared.
             let is_large = change.bytes() > SMALL;
             let is_traced = change.trace.is_some();
             let mut written = None;
@@ -199,7 +201,7 @@ impl Feed {
                 self.count(change.revision);
             }
         }
-        // The stream may have passed others since, which are not for this client.
+        // The stream may also have skipped revisions that do not concern this client.
         self.at.after = Revision(self.stream.after());
     }
 
@@ -228,7 +230,8 @@ impl Feed {
         });
     }
 
-    /// Write a frame, or take the one that somebody else has made of the same. False if there is none to write.
+    /// Writes a frame, or reuses the identical one that another watch has cached. Returns false if there is nothing to
+    /// write.
     fn made(&mut self, what: Option<(Revision, Kind)>, write: impl FnOnce(&mut Self) -> bool) -> bool {
         let what = what.filter(|_| self.shares).map(|(revision, kind)| {
             let (selection, sse) = (self.stream.selection().clone(), self.frames.sse());

@@ -1,4 +1,4 @@
-//! The document as one page for people: plain HTML without a script, that loads nothing.
+//! Renders the OpenAPI document as the API reference: one HTML page without scripts or external resources.
 
 use std::fmt::Write as _;
 use std::sync::OnceLock;
@@ -9,13 +9,13 @@ use crate::{guide, routes};
 
 const STYLE: &str = include_str!("page.css");
 
-/// The page as it is served, made once.
+/// Returns the page, which is rendered once.
 pub fn html() -> &'static str {
     static HTML: OnceLock<String> = OnceLock::new();
     HTML.get_or_init(|| Page { document: super::document() }.html())
 }
 
-/// A whole page: what leads elsewhere, and what it says.
+/// Builds a complete HTML page from its navigation and its main content.
 pub fn framed(title: &str, nav: &str, main: &str) -> String {
     let title = escaped(title);
     format!(
@@ -41,8 +41,10 @@ impl Page {
         for paragraph in text(&info["description"]).split("\n\n") {
             let _ = write!(main, "<p>{}</p>", prose(paragraph));
         }
-        main.push_str("<p>This page is made of <a href=\"/openapi.json\">/openapi.json</a>. In the examples <code>$C</code> \
-                       is the address of a node, such as <code>http://127.0.0.1:7070</code>.</p>");
+        main.push_str(
+            "<p>This page is generated from <a href=\"/openapi.json\">/openapi.json</a>. In the examples, \
+            <code>$C</code> is the address of a node, such as <code>http://127.0.0.1:7070</code>.</p>",
+        );
         for tag in self.document["tags"].as_array().into_iter().flatten() {
             let name = text(&tag["name"]);
             let _ = write!(nav, "<b>{}</b>", escaped(name));
@@ -85,7 +87,7 @@ impl Page {
             }
             let _ = write!(out, " {}</p>", prose(text(&operation["requestBody"]["description"])));
         }
-        out.push_str("<h4>Answers</h4><table>");
+        out.push_str("<h4>Responses</h4><table>");
         let mut problems = String::new();
         for (status, response) in object(&operation["responses"]) {
             let response = self.resolved(response);
@@ -113,24 +115,24 @@ impl Page {
                 let _ = write!(out, "<tr><td>{status}<td><td>{}", prose(text(&response["description"])));
             }
         }
-        let _ = write!(out, "</table><details><summary>Problems</summary><p>{problems}</p></details>");
+        let _ = write!(out, "</table><details><summary>Errors</summary><p>{problems}</p></details>");
     }
 
-    /// What a reference stands for, or the thing itself.
+    /// Resolves a `$ref`, or returns the value itself if it is not one.
     fn resolved<'a>(&'a self, value: &'a Value) -> &'a Value {
         let target = value["$ref"].as_str().and_then(|to| self.document.pointer(to.strip_prefix('#')?));
         target.unwrap_or(value)
     }
 }
 
-/// The operations of a family, in the order of its table.
+/// Returns the operations with a tag, in the order of their route table.
 fn operations(family: &str) -> Vec<Operation> {
     let families = routes::families().into_iter().filter(|it| it.name == family);
     let rows = families.flat_map(|family| family.rows);
     rows.map(|row| (row.method.as_str().to_ascii_lowercase(), row.documented_path())).collect()
 }
 
-/// A request that can be pasted into a shell.
+/// Builds an example request that can be pasted into a shell.
 fn curl(method: &str, path: &str, operation: &Value, params: &[&Value]) -> String {
     let mut path = path.to_owned();
     let mut query = Vec::new();
@@ -174,7 +176,7 @@ fn parameters(params: &[&Value], out: &mut String) {
         return;
     }
     out.push_str("<h4>Parameters</h4><table>");
-    // Headers stand with the parameter that they are the twin of.
+    // A header is shown in the row of its equivalent query parameter.
     let twin = |name: &str| {
         let same = format!("The same as `{name}`.");
         params.iter().find(|param| param["in"] == "header" && param["description"] == same.as_str())
@@ -197,7 +199,7 @@ fn parameters(params: &[&Value], out: &mut String) {
     out.push_str("</table>");
 }
 
-/// A schema in a few words, with links to types.
+/// Summarizes a schema's type in a few words, with links to named types.
 fn kind_of(schema: &Value) -> String {
     if let Some(name) = schema["$ref"].as_str().and_then(|to| to.rsplit('/').next()) {
         return format!("<a href=\"#{name}\">{name}</a>");
@@ -247,7 +249,7 @@ fn kind_of(schema: &Value) -> String {
     }
 }
 
-/// A named schema in full.
+/// Renders a named schema in full.
 fn shape(schema: &Value, out: &mut String) {
     let _ = write!(out, "<p>{}</p>", prose(text(&schema["description"])));
     if let Some(members) = schema["properties"].as_object() {
@@ -295,7 +297,7 @@ fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-/// Text with words in backticks.
+/// Escapes text and turns backtick spans into `<code>` elements.
 fn prose(text: &str) -> String {
     let mut out = String::new();
     for (i, part) in text.split('`').enumerate() {

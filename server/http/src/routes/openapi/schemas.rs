@@ -1,4 +1,5 @@
-//! Schemas of requests and of answers: one name, unless they differ in what must be there.
+//! Collects the JSON schemas of requests and responses. A type has one schema for both, unless they differ, for example
+//! in their required fields. The request schema then gets the suffix `Request`.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +9,10 @@ use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 const SCHEMAS: &str = "#/components/schemas/";
-/// Before the name of a type of a request, until it is known whether it needs a name of its own.
+/// Temporary prefix for the names of request types, until it is known whether they need a separate schema.
 const REQUEST: &str = "request ";
 
-/// Collects schemas while the document is made.
+/// Collects schemas while the document is built.
 pub struct Schemas {
     answers: SchemaGenerator,
     requests: SchemaGenerator,
@@ -39,7 +40,7 @@ impl Schemas {
         renamed(schema(&mut self.requests).to_value(), &|name| format!("{REQUEST}{name}"))
     }
 
-    /// The document with all schemas that it refers to.
+    /// Adds all referenced schemas to the document.
     pub fn put_into(mut self, mut document: Value) -> Value {
         let answers: Map<String, Value> = self
             .answers
@@ -64,7 +65,7 @@ impl Schemas {
     }
 }
 
-/// Names that mean one thing in requests and another in answers, there or in something they refer to.
+/// Returns the types whose request and response schemas differ, directly or through a reference.
 fn names_of_their_own(answers: &Map<String, Value>, requests: &Map<String, Value>) -> BTreeSet<String> {
     let mut own: BTreeSet<String> = BTreeSet::new();
     loop {
@@ -83,7 +84,7 @@ fn names_of_their_own(answers: &Map<String, Value>, requests: &Map<String, Value
     }
 }
 
-/// Every name that a schema refers to.
+/// Calls `see` with every name that a schema refers to.
 fn visit(schema: &Value, see: &mut impl FnMut(&str)) {
     match schema {
         Value::Object(members) => {
@@ -99,7 +100,7 @@ fn visit(schema: &Value, see: &mut impl FnMut(&str)) {
     }
 }
 
-/// The same with other names behind its references.
+/// Rewrites the target of every schema reference with `name`.
 fn renamed(value: Value, name: &impl Fn(&str) -> String) -> Value {
     match value {
         Value::Object(members) => {
@@ -117,11 +118,12 @@ fn renamed(value: Value, name: &impl Fn(&str) -> String) -> Value {
     }
 }
 
-/// In answers a member that need not be there is absent, not null, unless its type says so (`x-null`).
+/// Removes `null` from the optional fields of a response schema, because they are omitted instead. Fields marked
+/// `x-null` keep it.
 fn never_null(mut schema: Value) -> Value {
     match &mut schema {
         Value::Object(members) => {
-            // What a reader makes of an absent member, not what is ever written.
+            // A default applies only to parsing, and is never what the server writes.
             if members.contains_key("type") || members.contains_key("$ref") {
                 members.remove("default");
             }

@@ -1,3 +1,4 @@
+//! Tests the status, code, retry advice, effect and message of the problem for each kind of error.
 use std::sync::Arc;
 
 use coracle_recipes::lock::{self, Mode};
