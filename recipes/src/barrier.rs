@@ -1,25 +1,25 @@
-//! Barriers: gates that are open or closed, and meetings that begin once all have come.
+//! Barriers, which block clients until a gate opens or until enough parties have arrived.
 //!
-//! - A *gate* lets everybody pass while it is open.
-//! - A *cyclic* barrier lets its parties pass together, each time as many as it says have come, and breaks for those who
-//!   wait if one of them is lost, gives up, or the others do not come in time.
-//! - A *double* barrier lets its parties begin together and end together: who has entered leaves, and has left when all
-//!   have. If more come than it says they wait for the next time (`exact`), or join those who are inside.
+//! - A *gate* lets everyone pass while it is open.
+//! - A *cyclic* barrier releases its parties together each time the configured number has arrived. It breaks for the
+//!   waiting parties if one of them loses its session or gives up, or if the others do not arrive in time.
+//! - A *double* barrier makes its parties start and finish together: a party's leave completes when all have left.
+//!   Extra parties wait for the next round (`exact`) or join those that are inside.
 //!
-//! Each time has a *generation*: they count up from the revision at which the barrier was made, so no number is ever
-//! used twice, and a generation is a fencing token. Keys, after the name:
+//! Each round is a *generation*. Generations count up from the revision at which the barrier was created, so a number
+//! is never reused and can serve as a fencing token. After the barrier's name, the keys are:
 //!
-//! | key | value | |
+//! | Key | Value | Notes |
 //! |---|---|---|
-//! | `c` | the [`Config`] | stays until the barrier is deleted |
-//! | `s` | the generation and the numbers of those below | |
-//! | `m` id | how one stands that came: waiting or inside | attached to its session, if it has one |
-//! | `o` id | one that left, while others are inside | likewise |
-//! | `w` revision of arrival, number within it | id | the line of those who wait |
-//! | `d` id | nothing | who shall come, if declared ([`crate::declared`]) |
-//! | `t` | how long it stays, if not until it is deleted ([`crate::lasting`]) | |
+//! | `c` | [`Config`] | Exists until the barrier is deleted |
+//! | `s` | the generation and the counts of parties | |
+//! | `m` ID | a party that waits or is inside | Attached to its session, if it has one |
+//! | `o` ID | a party that has left while others are inside | Attached to its session, if it has one |
+//! | `w` arrival revision, number in that entry | ID | The wait queue |
+//! | `d` ID | empty | A declared member ([`crate::common::declared_members`]) |
+//! | `t` | the idle TTL | Only if one is set ([`crate::common::idle_ttl`]) |
 //!
-//! Everything that moves is in [`room`].
+//! The state transitions are in [`lifecycle`].
 
 mod entering;
 mod operation;
@@ -41,48 +41,48 @@ pub use operation::{Claim, Config, Create, Enter, Kind, Operation, Outcome, Pass
 use room::Room;
 use state::{Stage, State};
 
-/// A barrier as it is.
+/// The configuration and state of a barrier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Barrier {
     pub config: Config,
-    /// The one that fills, or that is inside.
+    /// The generation that is filling or inside.
     pub generation: u64,
-    /// Of a gate.
+    /// Whether a gate is open.
     pub open: bool,
     pub waiting: u64,
     pub inside: u64,
-    /// Out, while others are inside.
+    /// The number of parties that have left while others are still inside.
     pub leaving: u64,
-    /// When it breaks for those who wait.
+    /// When the barrier times out and breaks for the waiting parties.
     pub due: Option<Timestamp>,
 }
 
-/// One at a barrier.
+/// A party that is waiting at a barrier or is inside it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Party {
     pub id: String,
     pub session: Option<SessionId>,
     pub since: Timestamp,
-    /// Inside as the how-manieth that came; `None`: it waits.
+    /// The party's arrival index if it is inside, or `None` if it is waiting.
     pub inside: Option<u64>,
 }
 
-/// How one that came stands: see [`poll`].
+/// The state of a party that has arrived, as [`poll`] returns it.
 pub type Turn = crate::Turn<Result<Passed, (u64, Why)>, Place>;
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "barriers";
-/// First byte of every key of a barrier.
+/// The first byte of every barrier key.
 pub const FAMILY: Family = Family(b'b');
-/// Parties of one barrier.
+/// Maximum number of parties of one barrier.
 pub const PARTIES: u64 = 10_000;
-/// Those who wait for a later time at one barrier.
+/// Maximum number of parties that wait at one barrier.
 pub const WAITERS: u64 = 10_000;
 
-/// The longest timeout, in milliseconds.
+/// Maximum timeout, in milliseconds.
 pub const TIMEOUT_MS: u64 = 86_400_000;
 
-/// A barrier.
+/// Reads a barrier. Returns `None` if it does not exist.
 #[must_use]
 pub fn read(view: View<'_>, name: &str) -> Option<Barrier> {
     let room = Room::new(name);
@@ -91,7 +91,7 @@ pub fn read(view: View<'_>, name: &str) -> Option<Barrier> {
     Some(Barrier { config, generation, open, waiting, inside, leaving, due })
 }
 
-/// Those at a barrier, the first `limit`: who is inside by id, then who waits in the order they came.
+/// Returns the first `limit` parties: those inside, sorted by ID, and then those waiting, in arrival order.
 #[must_use]
 pub fn parties(view: View<'_>, name: &str, limit: usize) -> Vec<Party> {
     let room = Room::new(name);
@@ -100,7 +100,7 @@ pub fn parties(view: View<'_>, name: &str, limit: usize) -> Vec<Party> {
     inside.chain(room.line(view)).take(limit).collect()
 }
 
-/// Declared members that are not at the barrier, the first `limit` in order; none if none are declared.
+/// Returns the first `limit` declared members that are not at the barrier. Empty if no members are declared.
 #[must_use]
 pub fn missing(view: View<'_>, name: &str, limit: usize) -> Vec<String> {
     let room = Room::new(name);
@@ -108,19 +108,20 @@ pub fn missing(view: View<'_>, name: &str, limit: usize) -> Vec<String> {
     declared::list(view, FAMILY, &names::closed(name)).filter(|id| !here(id)).take(limit).collect()
 }
 
-/// How long it stays after somebody was last at it; `None`: until it is deleted.
+/// Returns how long the barrier is kept after its last use, or `None` if it is kept until it is deleted.
 #[must_use]
 pub fn ttl(view: View<'_>, name: &str) -> Option<Millis> {
     lasting::of(view, &Room::new(name).object())
 }
 
-/// Names of barriers that start with `prefix`, after `after`, at most `limit`, in order of their bytes.
+/// Lists up to `limit` names of barriers that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
 }
 
-/// How one stands that waits by what it was told last, and of a double barrier by what is written.
+/// Returns the state of a waiting party. `told` is the position last reported to it. A cyclic barrier needs that
+/// because it deletes a party's record when the generation ends; a double barrier uses only the stored record.
 #[must_use]
 pub fn poll(view: View<'_>, name: &str, id: &str, told: &Place) -> Turn {
     let room = Room::new(name);
@@ -143,7 +144,7 @@ pub fn poll(view: View<'_>, name: &str, id: &str, told: &Place) -> Turn {
     }
 }
 
-/// Whether a key is of one that was at the barrier, and is so no more.
+/// Returns whether a key belongs to a party that is no longer at the barrier and awaits cleanup.
 pub(crate) fn is_over(view: View<'_>, key: &Key) -> bool {
     let Some((name, [part, ..])) = names::split(key.name()) else { return false };
     let room = Room::new(&name);
@@ -158,7 +159,7 @@ pub(crate) fn is_over(view: View<'_>, key: &Key) -> bool {
     })
 }
 
-/// If `key` is a party that still waits: the name of its barrier.
+/// If `key` is a party that still waits, returns the name of its barrier.
 pub(crate) fn awaited(view: View<'_>, key: &Key) -> Option<String> {
     let (name, [room::MEMBER, ..]) = names::split(key.name())? else { return None };
     let (record, state) = (view.get(key)?, Room::new(&name).state(view));
@@ -166,31 +167,31 @@ pub(crate) fn awaited(view: View<'_>, key: &Key) -> Option<String> {
     (!is_over(view, key) && entrant.inside.is_none() && !state.is_entering(&entrant)).then_some(name)
 }
 
-/// The key of one that came: it changes whenever there is something to tell it.
+/// Returns a party's key. It changes whenever the party's state does.
 #[must_use]
 pub fn arrival(name: &str, id: &str) -> Key {
     Room::new(name).member(id)
 }
 
-/// What one has that came, in a session or in none: its place in the line, or inside.
+/// Identifies a party's place in the wait queue or inside the barrier, with or without a session.
 #[must_use]
 pub fn stake(name: &str, id: &str, session: Option<SessionId>) -> Stake {
     Stake::key(session, arrival(name, id))
 }
 
-/// What changes when all are out, or the one that left is lost.
+/// Returns the key that changes when all parties have left, or when this party's session ends after it left.
 #[must_use]
 pub fn way_out(name: &str, id: &str) -> Key {
     Room::new(name).out(id)
 }
 
-/// The key that a gate opens and closes by; see [`opened`].
+/// Returns the key that changes when a gate opens or closes. See [`is_open_after`].
 #[must_use]
 pub fn gate(name: &str) -> Key {
     Room::new(name).state_key()
 }
 
-/// Whether an event of [`gate`] leaves it open.
+/// Returns whether the gate is open after an event on [`gate_key`].
 #[must_use]
 pub fn opened(event: &Event) -> bool {
     event.record.as_deref().is_some_and(|record| room::decoded::<State>(record).open)
@@ -232,7 +233,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
     }
 }
 
-/// Sessions ended and those of them that were at barriers are gone.
+/// Updates the barriers after the store has deleted the parties of ended sessions.
 pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
     let mut rooms: BTreeMap<String, Vec<&(Key, Arc<Record>)>> = BTreeMap::new();
     for it in gone {
@@ -245,14 +246,14 @@ pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause
     }
 }
 
-/// An epoch has begun: the cluster of before may have used the next generations.
+/// Renumbers all generations after a restore, because the old cluster may already have used the next numbers.
 pub(crate) fn restored(txn: &mut Txn<'_>) {
     for name in names::list(txn.view(), FAMILY, "", None, usize::MAX) {
         Room::new(&name).count_anew(txn);
     }
 }
 
-/// Those who wait at a cyclic barrier have waited long enough; more get in; or nobody has come for long.
+/// Handles a timer: a cyclic barrier's timeout, the next batch of admissions or deletions, or the idle TTL.
 pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
     if sweep::due(txn, FAMILY, what) {
         return;
@@ -288,9 +289,11 @@ pub(crate) fn drains(operation: &Operation) -> bool {
     }
 }
 
-/// `created`, `configured`, `deleted`; of one that came `waiting`, `entered`, `left` (passed, if the same change has
-/// `tripped`), `broken`, `expired`; of a generation, which is the token, `tripped`, `broken`, `finished`; of a gate
-/// `opened`, `closed`.
+/// Describes an event as one of:
+///
+/// - barrier: `created`, `configured`, `deleted`; gate: `opened`, `closed`
+/// - party: `waiting`, `entered`, `left` (it passed if the same change has `tripped`), `broken`, `expired`
+/// - generation, which is reported as the token: `tripped`, `broken`, `finished`
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (name, rest) = names::split(event.key.name())?;
     let told = |op, item, session, token| Described { family: NAME, op, name, item, session, token };
@@ -394,7 +397,7 @@ fn come(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreRefusal> {
     if let Some(asked) = generation.filter(|asked| *asked != state.generation) {
         return match state.fate(asked) {
             None => Err(Refusal::NoSuchGeneration(state.generation).into()),
-            // Such was the answer at level 1.
+            // Feature level 1 reported a forgotten generation as `Lost`.
             Some(Err(Why::Forgotten)) if txn.level() < Level::TWO => {
                 Err(Refusal::Broken(asked, Why::Lost).into())
             }

@@ -1,10 +1,10 @@
-//! A claim as its claimant sees it: granted, in line, or gone.
+//! The state of a claim from the point of view of the client that made it.
 
-/// Is it my turn yet? `G` is what a grant is, `P` a place in the line.
+/// Whether a claim is granted, waiting or gone. `G` describes the grant, and `P` the position in the wait queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Turn<G, P> {
     Granted(G),
     Waiting(P),
-    /// Neither granted nor in line: given back, broken, expired, or never asked.
+    /// Neither granted nor waiting: the claim was released, broken or expired, or was never made.
     Gone,
 }

@@ -1,9 +1,9 @@
-//! Counters: whole numbers that many add to at once, and blocks of ids that are handed out once.
+//! Atomic integer counters, which can also allocate unique blocks of IDs.
 //!
-//! A counter is one key under its name, and a counter that was never written is 0: so it needs no creation, and an
-//! addition is one entry however many add at once. Whoever adds 100 to a counter alone has the hundred numbers after
-//! the previous value: no other addition gets them. Values stay where JSON readers everywhere have them exactly
-//! ([`MIN`], [`MAX`]).
+//! A counter is one key. A counter that was never written is 0, so it does not have to be created, and an addition is
+//! one log entry regardless of contention. A client that adds 100 owns the hundred numbers after the previous value: no
+//! other addition returns them. Values are limited to the range that all JSON parsers represent exactly ([`MIN`],
+//! [`MAX`]).
 
 use std::sync::Arc;
 
@@ -23,10 +23,10 @@ pub enum Operation {
     Add(#[n(0)] Add),
     #[n(1)]
     Set(#[n(0)] Set),
-    /// Forget the counter: it is 0 again, as if never written. Nothing if it was not.
+    /// Deletes the counter, which resets it to 0 as if it had never been written. Does nothing if it does not exist.
     #[n(2)]
     Delete(#[n(0)] Box<str>, #[n(1)] Precondition),
-    /// Forget many, as many as one entry does.
+    /// Deletes one batch of the counters whose names have a prefix.
     #[n(3)]
     DeleteNamed(#[n(0)] Named),
 }
@@ -38,10 +38,10 @@ pub struct Add {
     pub counter: Box<str>,
     #[n(1)]
     pub delta: i64,
-    /// The sum shall not be below this, nor below [`MIN`].
+    /// The addition is rejected if the sum would be below this value or below [`MIN`].
     #[n(2)]
     pub min: Option<i64>,
-    /// The sum shall not be above this, nor above [`MAX`].
+    /// The addition is rejected if the sum would be above this value or above [`MAX`].
     #[n(3)]
     pub max: Option<i64>,
 }
@@ -53,14 +53,14 @@ pub struct Set {
     /// [`MIN`]..=[`MAX`].
     #[n(1)]
     pub value: i64,
-    /// On the revision of the last change.
+    /// A precondition on the revision of the last change.
     #[n(2)]
     pub precondition: Precondition,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// The value now and before. After an addition the numbers in `previous + 1 ..= value` are the caller's own.
+    /// The new and the previous value. After an addition, the caller owns the numbers in `previous + 1 ..= value`.
     #[n(0)]
     Value(#[n(0)] i64, #[n(1)] i64),
     #[n(1)]
@@ -69,19 +69,19 @@ pub enum Outcome {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Refusal {
-    /// The sum, or the value to set, is out of bounds: the value as it stays, and the bounds.
+    /// The sum or the new value is out of bounds. Contains the unchanged value, the minimum and the maximum.
     #[n(0)]
     OutOfRange(#[n(0)] i64, #[n(1)] i64, #[n(2)] i64),
-    /// The precondition does not hold: the value, and the revision of its last change (0 if it was never written).
+    /// The precondition failed. Contains the value and the revision of its last change (0 if it was never written).
     #[n(1)]
     Changed(#[n(0)] i64, #[n(1)] Revision),
 }
 
-/// A counter as it is.
+/// The state of a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counter {
     pub value: i64,
-    /// Of the last change; 0 if it was never written.
+    /// The revision of the last change, or 0 if the counter was never written.
     pub revision: Revision,
 }
 
@@ -91,16 +91,16 @@ struct Stored {
     value: i64,
 }
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "counters";
-/// First byte of every key of a counter.
+/// The first byte of every counter key.
 pub const FAMILY: Family = Family(b'c');
-/// The greatest value: what every reader of JSON has exactly.
+/// The maximum value: the greatest integer that all JSON parsers represent exactly.
 pub const MAX: i64 = (1 << 53) - 1;
-/// The least value.
+/// The minimum value.
 pub const MIN: i64 = -MAX;
 
-/// A counter's value; 0 if it was never written.
+/// Reads a counter. One that was never written is 0.
 #[must_use]
 pub fn read(view: View<'_>, name: &str) -> Counter {
     view.get(&key(name)).map_or(Counter { value: 0, revision: Revision(0) }, |record| Counter {
@@ -109,19 +109,19 @@ pub fn read(view: View<'_>, name: &str) -> Counter {
     })
 }
 
-/// Names of counters that start with `prefix`, after `after`, at most `limit`, in order of their bytes.
+/// Lists up to `limit` names of counters that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
 }
 
-/// Add to a counter, as an operation of a transaction.
+/// Builds an addition for use in a transaction.
 #[must_use]
 pub fn add(counter: &str, delta: i64, min: Option<i64>, max: Option<i64>) -> crate::Operation {
     crate::Operation::Counter(Operation::Add(Add { counter: counter.into(), delta, min, max }))
 }
 
-/// The value that an event of a counter leaves, and the one before; 0 where there is none.
+/// Returns a counter's values after and before an event. A missing record counts as 0.
 #[must_use]
 pub fn values(event: &Event) -> (i64, i64) {
     let of = |record: &Option<Arc<Record>>| record.as_deref().map_or(0, value);
@@ -162,7 +162,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
     }
 }
 
-/// Whether the value stands to a number as asked.
+/// Checks that the counter's value compares to `than` as `is` requires.
 pub(crate) fn check(view: View<'_>, name: &str, is: Comparison, than: i64) -> Result<(), StoreRefusal> {
     let Counter { value, revision } = read(view, name);
     let holds = match is {
@@ -174,17 +174,17 @@ pub(crate) fn check(view: View<'_>, name: &str, is: Comparison, than: i64) -> Re
     if holds { Ok(()) } else { Err(Refusal::Changed(value, revision).into()) }
 }
 
-/// No counter belongs to a session.
+/// Does nothing, because counters are not attached to sessions.
 pub(crate) fn released(_: &mut Txn<'_>, _: &[&(Key, Arc<Record>)], _: Cause) {}
 
-/// No counter waits for time.
+/// Does nothing, because counters have no timers.
 pub(crate) fn due(_: &mut Txn<'_>, _: &[u8]) {}
 
 pub(crate) fn drains(operation: &Operation) -> bool {
     matches!(operation, Operation::Delete(..) | Operation::DeleteNamed(_))
 }
 
-/// `set`, `deleted`.
+/// Describes an event as `set` or `deleted`.
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (name, _) = names::split(event.key.name())?;
     let op = if event.record.is_some() { "set" } else { "deleted" };
@@ -200,7 +200,7 @@ fn key(name: &str) -> Key {
 }
 
 fn value(record: &Record) -> i64 {
-    minicbor::decode::<Stored>(&record.value).expect("only a counter writes its key").value
+    minicbor::decode::<Stored>(&record.value).expect("a stored counter must decode").value
 }
 
 fn met(counter: Counter, precondition: Precondition) -> Result<(), Refusal> {

@@ -1,19 +1,20 @@
-//! Members that an object names beforehand, so that it can say who is missing.
+//! Stores the members that a barrier or latch declares in advance, so that it can report who is missing.
 //!
-//! One key each, behind the object's name and [`PART`]; none if nobody is named. Who has come is the recipe's business.
+//! Each declared member is one key: the object's name, [`DECLARED_TAG`] and the member's name. An object that declares
+//! no members has no such keys. The recipe itself tracks which members have arrived.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{Cause, ContentType, Family, Key, Refusal as StoreRefusal, Txn, Value, View};
 
 use crate::bounded;
 
-/// What follows the object's name in the key of a declared member.
+/// The byte that follows the object's name in the key of a declared member.
 pub(crate) const PART: u8 = b'd';
-/// Declared members of one object, at most.
+/// Maximum number of declared members of one object.
 pub const MOST: usize = 1_000;
 
-/// Name the members of an object that has none yet. `object` is what the keys of the object begin with, behind the
-/// family.
+/// Declares the members of an object that has none yet. `object` is the object's key prefix without the resource type
+/// byte.
 pub(crate) fn set(
     txn: &mut Txn<'_>,
     family: Family,
@@ -33,7 +34,7 @@ pub(crate) fn set(
     Ok(())
 }
 
-/// Name nobody any more.
+/// Deletes all declared members of an object.
 pub(crate) fn clear(txn: &mut Txn<'_>, object: &Key) {
     let all = txn.view().under(object.within(&[&[PART]]));
     let keys: Vec<Key> = all.map(|(key, _)| key.clone()).collect();
@@ -42,17 +43,17 @@ pub(crate) fn clear(txn: &mut Txn<'_>, object: &Key) {
     }
 }
 
-/// Whether the member is named, or nobody is.
+/// Returns whether `member` is declared, or the object declares no members.
 pub(crate) fn admits(view: View<'_>, family: Family, object: &[u8], member: &str) -> bool {
     view.get(&key(family, object, member)).is_some() || list(view, family, object).next().is_none()
 }
 
-/// Whether these are named, in order, and nobody else.
+/// Returns whether the declared members are exactly `members`, in the same order.
 pub(crate) fn are(view: View<'_>, family: Family, object: &[u8], members: &[Box<str>]) -> bool {
     list(view, family, object).eq(members.iter().map(|member| String::from(&**member)))
 }
 
-/// Their names, in order.
+/// Returns the names of the declared members, in byte order.
 pub(crate) fn list<'a>(
     view: View<'a>,
     family: Family,

@@ -1,14 +1,10 @@
-//! Elections: one leader at a time, candidates in line behind it, a token for each term.
+//! Leader elections, with one leader at a time, a queue of candidates, and a fencing token for each term.
 //!
-//! The claims are a [`crate::line`]: the hold is the leader's, the waiters are the candidates, of higher priority first,
-//! then in the order of their arrival. A leader stays whoever arrives. Beside the claims there is, after the name:
+//! The claims are a [`crate::wait_queue`]: the leader holds, and candidates wait by descending priority, then by
+//! arrival. A new candidate never preempts the leader. A candidate's claim includes the value it would publish.
 //!
-//! | key | value | |
-//! |---|---|---|
-//! | `l` | the [`Leader`] | as long as somebody leads; its end is the news that nobody does |
-//!
-//! So what observers follow is one key, whatever the candidates do, and a vacancy is an event like any other. What a
-//! candidate would say as the leader is in its claim.
+//! While there is a leader, the key `l` after the name holds the [`Leader`]. Observers watch only this key, so
+//! candidates do not wake them, and they see a vacancy as an ordinary event: the key's deletion.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,28 +26,28 @@ pub use crate::line::WAITERS;
 pub enum Operation {
     #[n(0)]
     Campaign(#[n(0)] Campaign),
-    /// Say something else as the leader. Needs the token: a leader of the past says nothing.
+    /// Publishes a new value as the leader. The claim must be of the current term, so a former leader is rejected.
     #[n(1)]
     Proclaim(#[n(0)] Claim, #[n(1)] Value, #[n(2)] ContentType),
-    /// Stop leading, or leave the line. True: and stand again, behind all others of the same priority.
+    /// Steps down or leaves the queue. If true, campaigns again, behind all candidates of the same priority.
     #[n(2)]
     Resign(#[n(0)] Claim, #[n(1)] bool),
-    /// Leave the line if still a candidate; nothing if leading or gone.
+    /// Leaves the queue if the session is still a candidate. Does nothing if it leads or has no claim.
     #[n(3)]
     Withdraw(#[n(0)] Claim),
-    /// Make another living session the leader.
+    /// Makes another live session the leader.
     #[n(4)]
     Transfer(#[n(0)] Claim, #[n(1)] SessionId),
 }
 
-/// One session's claim on leadership.
+/// Identifies one session's claim on leadership.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Claim {
     #[n(0)]
     pub election: Box<str>,
     #[n(1)]
     pub session: SessionId,
-    /// If given, the token must be that of the session's term.
+    /// If set, this must be the fencing token of the session's term.
     #[n(2)]
     pub token: Option<Revision>,
 }
@@ -68,92 +64,92 @@ pub struct Campaign {
     pub attach: Attach,
     #[n(3)]
     pub owner: Box<str>,
-    /// Join the line if somebody leads.
+    /// Whether to join the wait queue if there is already a leader.
     #[n(4)]
     pub wait: bool,
 }
 
-/// What somebody stands for.
+/// A candidate's priority and value.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Candidacy {
-    /// Higher first.
+    /// Higher priorities are elected first.
     #[n(0)]
     pub priority: u8,
-    /// What it says as the leader: at most [`VALUE_BYTES`].
+    /// The value to publish as the leader: at most [`MAX_VALUE_BYTES`].
     #[n(1)]
     pub value: Value,
     #[n(2)]
     pub content_type: ContentType,
 }
 
-/// Who leads.
+/// The current leader of an election.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Leader {
     #[n(0)]
     pub session: SessionId,
     #[n(1)]
     pub owner: Box<str>,
-    /// Greater than that of every term before it.
+    /// The fencing token, greater than that of every earlier term.
     #[n(2)]
     pub token: Revision,
-    /// Log time of the win.
+    /// The log time at which the leader was elected.
     #[n(3)]
     pub since: Timestamp,
     #[n(4)]
     pub candidacy: Candidacy,
-    /// How many led before it since the election was last idle.
+    /// The number of earlier leaders since the election was last idle.
     #[n(5)]
     pub ordinal: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// The session leads.
+    /// The session is the leader.
     #[n(0)]
     Elected(#[n(0)] Leader),
     #[n(1)]
     Waiting(#[n(0)] Place),
-    /// Who leads after a term or a candidacy ended, if anybody does.
+    /// The leader, if any, after a term or a candidacy has ended.
     #[n(2)]
     Resigned(#[n(0)] Option<Leader>),
 }
 
-/// A candidate's place. Its blockers are the leader; none in a listed line.
+/// A candidate's position. Its only blocker is the leader, and that is omitted when the whole queue is listed.
 pub type Place = line::Place<Candidacy>;
 pub type Turn = crate::Turn<Leader, Place>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Refusal {
-    /// Somebody leads, and the caller did not want to wait: who, and the number of candidates.
+    /// There is a leader and the caller did not ask to wait. Contains the leader and the number of candidates.
     #[n(0)]
     NotElected(#[n(0)] Leader, #[n(1)] u64),
-    /// The session (with that token) does not lead.
+    /// The session is not the leader, or not with that token.
     #[n(1)]
     NotLeader,
-    /// `If-Held`: the token is not that of the present term; which is, if anybody leads.
+    /// `If-Held` failed because the token is not of the current term. Contains the current token, if any.
     #[n(2)]
     FenceStale(#[n(0)] Option<Revision>),
-    /// The session stands or leads with another priority.
+    /// The session already campaigns or leads with a different priority, which this contains.
     #[n(3)]
     OtherClaim(#[n(0)] u8),
     #[n(4)]
     TooManyWaiters(#[n(0)] u64),
 }
 
-/// What an election looks like from outside: the leader, then the candidates in the order in which they would follow.
+/// The result of reading an election: the leader, and the candidates in order of succession.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
     pub leader: Option<Leader>,
     pub candidates: Vec<Place>,
-    /// Candidates in all; `candidates` may be cut at the caller's limit.
+    /// The total number of candidates. `candidates` may be truncated at the caller's limit.
     pub waiting: usize,
 }
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "elections";
-/// First byte of every key of an election.
+/// The first byte of every election key.
 pub const FAMILY: Family = Family(b'e');
-/// Bytes of what a leader says. More belongs into a key of its own.
+/// Maximum size of a leader's value, in bytes. Larger data belongs in a separate key.
 pub const VALUE_BYTES: usize = 64 * 1024;
 
 const LEADER: u8 = b'l';
@@ -165,7 +161,7 @@ impl Terms for Candidacy {
 type Election = Line<Candidacy>;
 type Hold = line::Hold<Candidacy>;
 
-/// The turn of a session's claim. For a candidate it costs the way to the nearer end of the line.
+/// Returns the state of a session's claim. For a candidate, the cost is the distance to the nearer end of the queue.
 #[must_use]
 pub fn poll(view: View<'_>, election: &str, session: SessionId) -> Turn {
     let election = Election::new(election);
@@ -176,27 +172,26 @@ pub fn poll(view: View<'_>, election: &str, session: SessionId) -> Turn {
     }
 }
 
-/// What the key of each claim begins with, family byte first.
+/// Returns the prefix of all of an election's keys, including the resource type byte.
 #[must_use]
 pub fn prefix(election: &str) -> Vec<u8> {
     Election::new(election).prefix().to_vec()
 }
 
-/// Who leads.
+/// Returns the current leader.
 #[must_use]
 pub fn leader(view: View<'_>, election: &str) -> Option<Leader> {
     view.get(&leader_key(&Election::new(election))).map(|record| decoded(&record.value))
 }
 
-/// What the leader says, and the revision at which it last said something.
+/// Returns the leader's value and the revision at which it was last published.
 #[must_use]
 pub fn said(view: View<'_>, election: &str) -> Option<(Candidacy, Revision)> {
     let record = view.get(&leader_key(&Election::new(election)))?;
     Some((decoded::<Leader>(&record.value).candidacy, record.mod_revision))
 }
 
-/// An election with its first `limit` candidates; vacant without any if there is nothing by that name. The places name
-/// no blockers.
+/// Reads an election with its first `limit` candidates, without their blockers. An unknown election is vacant.
 #[must_use]
 pub fn read(view: View<'_>, name: &str, limit: usize) -> Shown {
     let election = Election::new(name);
@@ -208,20 +203,20 @@ pub fn read(view: View<'_>, name: &str, limit: usize) -> Shown {
     }
 }
 
-/// Names of elections that somebody leads, that start with `prefix`, after `after`, at most `limit`.
+/// Lists up to `limit` names of elections that have a leader, start with `prefix` and sort after `after`.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
 }
 
-/// Who leads after an event, if the event says who: `Some(None)` of a vacancy.
+/// Returns the leader after an event: `Some(None)` for a vacancy, and `None` if the event is not on the leader key.
 #[must_use]
 pub fn led(event: &Event) -> Option<Option<Leader>> {
     let (_, _, part) = Election::of(&event.key)?;
     (part == Part::Other(LEADER)).then(|| event.record.as_ref().map(|record| decoded(&record.value)))
 }
 
-/// What a session has of an election: its hold, or its place in the line.
+/// Identifies a session's hold or wait queue position in an election.
 #[must_use]
 pub fn stake(name: &str, session: SessionId) -> Stake {
     Stake::under(session, names::object(FAMILY, name))
@@ -237,7 +232,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
     }
 }
 
-/// Whether the token is that of the present term.
+/// Checks that the fencing token belongs to the current term.
 pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), StoreRefusal> {
     match leader(view, name).map(|leader| leader.token) {
         Some(current) if current == token => Ok(()),
@@ -259,12 +254,13 @@ pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause
 
 pub(crate) fn due(_: &mut Txn<'_>, _: &[u8]) {}
 
-/// Everything but a candidacy or another value makes the line shorter, or moves the lead.
+/// All operations except campaigning and proclaiming only shorten the queue or move the leadership.
 pub(crate) fn drains(operation: &Operation) -> bool {
     !matches!(operation, Operation::Campaign(_) | Operation::Proclaim(..))
 }
 
-/// `elected`, `proclaimed`, `vacant`; of the claims: `leading`, `resigned`, `expired`; `waiting`, `left`, `expired`.
+/// Describes an event as `elected`, `proclaimed` or `vacant` for the election; `leading`, `resigned` or `expired` for a
+/// hold; and `waiting`, `left` or `expired` for a candidate.
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (_, name, part) = Election::of(&event.key)?;
     let claim = |op, token| {
@@ -323,7 +319,7 @@ fn stand(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreRefusal>
         Attach::None | Attach::Keep => return Err(StoreRefusal::Malformed),
     };
     let (election, view) = (Election::new(&name), txn.view());
-    // Asking again is the same candidacy; what a leader says it changes by proclaiming.
+    // A repeated campaign refers to the same claim. A leader changes its value by proclaiming instead.
     match election.claim(view, session) {
         Some(claimed) if claimed.terms().priority != candidacy.priority => {
             return Err(Refusal::OtherClaim(claimed.terms().priority).into());
@@ -347,7 +343,7 @@ fn stand(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreRefusal>
     }
     txn.attach(&attach, None)?;
     let size = KEY_OVERHEAD + 64 + name.len() + owner.len() + candidacy.value.len();
-    // The claim, and the public record or the counts.
+    // Reserve space for the claim, and for either the leader key or the counts.
     txn.make_room(2 * size)?;
     let rank = rank(&candidacy);
     let (since, meta) = (txn.now(), "".into());
@@ -362,7 +358,7 @@ fn stand(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreRefusal>
     Ok(Outcome::Waiting(bare(election.place(view, &key, waiter))))
 }
 
-/// A place as it is answered: what others would say is not.
+/// Strips the candidates' values from a position, because replies do not include them.
 fn bare(mut place: Place) -> Place {
     place.terms.value = Value::from(&[][..]);
     place.blockers.iter_mut().for_each(|hold| hold.terms.value = Value::from(&[][..]));
@@ -374,7 +370,7 @@ fn silent(mut leader: Leader) -> Leader {
     leader
 }
 
-/// Make it the leader now, and tell.
+/// Makes `waiter` the leader and writes the leader key.
 fn elect(txn: &mut Txn<'_>, election: &Election, waiter: Waiter<Candidacy>) -> Leader {
     let mut counts = election.counts(txn.view());
     let leader = leads(election.grant(txn, &mut counts, waiter));
@@ -383,7 +379,7 @@ fn elect(txn: &mut Txn<'_>, election: &Election, waiter: Waiter<Candidacy>) -> L
     leader
 }
 
-/// If nobody leads: elect the first candidate, or tell of the vacancy. Answers who leads.
+/// If there is no leader, elects the first candidate or records the vacancy. Returns the leader.
 fn advance(txn: &mut Txn<'_>, election: &Election) -> Option<Leader> {
     if let Some((_, hold)) = election.holds(txn.view()).next() {
         return Some(leads(hold));
@@ -404,7 +400,7 @@ fn leave(txn: &mut Txn<'_>, election: &Election, key: &Key) {
     election.set_counts(txn, counts);
 }
 
-/// The term of the claim's session.
+/// Returns the hold of the claim's session, or rejects the operation if that session does not lead.
 fn term(view: View<'_>, election: &Election, claim: &Claim) -> Result<Hold, StoreRefusal> {
     match election.claim(view, claim.session) {
         Some(Claimed::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => Ok(hold),
@@ -442,7 +438,7 @@ fn resign(txn: &mut Txn<'_>, claim: &Claim, again: bool) -> Result<Outcome, Stor
         && claim.token.is_none()
     {
         if again && txn.level() >= Level::TWO {
-            // It has resigned, and stands already.
+            // The session has already resigned and is a candidate again.
             return Ok(Outcome::Resigned(leader(txn.view(), &claim.election).map(silent)));
         }
         return Ok(withdraw(txn, claim));
@@ -451,7 +447,7 @@ fn resign(txn: &mut Txn<'_>, claim: &Claim, again: bool) -> Result<Outcome, Stor
     end(txn, &election, &hold)?;
     let Hold { session, owner, terms, meta, .. } = hold;
     let waiter = Waiter { session, owner, terms, since: txn.now(), meta, together: Vec::new() };
-    // First the others, then itself: at the tail.
+    // Elect a successor first, and only then put this session at the tail of the queue.
     let others = election.waiters(txn.view()).next().is_some();
     let successor = match (others, again) {
         (false, true) => Some(elect(txn, &election, waiter)),
@@ -476,7 +472,7 @@ fn withdraw(txn: &mut Txn<'_>, claim: &Claim) -> Outcome {
     Outcome::Resigned(leader(txn.view(), &claim.election).map(silent))
 }
 
-/// A candidate leads with what it said as one; somebody else with what the leader said, under its session's name.
+/// A candidate keeps its own value. Any other session inherits the leader's value, with its session name as the owner.
 fn transfer(txn: &mut Txn<'_>, claim: &Claim, to: SessionId) -> Result<Outcome, StoreRefusal> {
     let (election, view) = (Election::new(&claim.election), txn.view());
     let hold = term(view, &election, claim)?;

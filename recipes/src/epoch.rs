@@ -1,23 +1,25 @@
-//! What operations name of an epoch before this one: sessions, tokens and receipts, all of which ended with it.
+//! Rejects operations that refer to sessions, fencing tokens or receipts from before the last restore.
 //!
-//! None of them would be taken for a present one. They are looked for so that their callers are told why.
+//! All of these ended with their epoch, and none could be mistaken for a current one. The check exists so that the
+//! client learns why its request failed.
 
 use coracle_store::{Refusal as StoreRefusal, Revision, SessionId, View};
 
 use crate::{Operation, barrier, election, fence, group, lock, queue, semaphore, topic};
 
-/// Refuse a token of before.
+/// Rejects a fencing token from an earlier epoch.
 pub(crate) fn check_token(view: View<'_>, token: Revision) -> Result<(), StoreRefusal> {
     if view.epoch().follows(token) { Err(StoreRefusal::EpochChanged(view.epoch())) } else { Ok(()) }
 }
 
-/// Refuse what speaks of a claim or a delivery of before. The store looks at the sessions that something is attached to.
+/// Rejects an operation on a claim or delivery from an earlier epoch. The store itself checks the sessions that an
+/// operation attaches something to.
 pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRefusal> {
     let claim = |session: SessionId, token: Option<Revision>| {
         view.check_epoch(session)?;
         check_token(view, token.unwrap_or_default())
     };
-    // Of several receipts each has its own result, as long as one of them can be current.
+    // Each receipt in a batch gets its own result, as long as at least one of them can be current.
     let receipts = |newest: Option<Revision>| check_token(view, newest.unwrap_or_default());
     match operation {
         Operation::Lock(
@@ -47,7 +49,7 @@ pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRe
             receipts(all.iter().map(|receipt| receipt.delivered).max())
         }
         Operation::Topic(topic::Operation::Ack(_, receipt)) => check_token(view, receipt.delivered),
-        // The fence has forgotten the greater ones that it saw after the snapshot.
+        // The restore lost any greater tokens that the fence saw after the snapshot.
         Operation::Fence(fence::Operation::Check(_, token)) => check_token(view, *token),
         _ => Ok(()),
     }

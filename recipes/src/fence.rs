@@ -1,8 +1,8 @@
-//! Fences: the newest token a store of somebody else's has seen.
+//! Fences, which record the highest fencing token that an external resource has seen.
 //!
-//! A database or a printer cannot ask whether a token is still current, but it can ask whether it saw a newer one. One
-//! key a resource: the greatest token that was ever checked. It stays until it is deleted, since the resource
-//! outlives every holder.
+//! A database or a printer cannot check whether a token is still current, but it can ask whether it has seen a newer
+//! one. Each resource has one key, which holds the greatest token ever checked. The key exists until it is deleted,
+//! because the resource outlives every holder.
 
 use std::sync::Arc;
 
@@ -17,23 +17,23 @@ use crate::{Described, Forgotten, Named, bounded, names, sweep};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
-    /// Let this token (1 or more) through if none greater was, and none smaller from now on.
+    /// Accepts this token (at least 1) unless a greater one was seen. Smaller tokens are rejected from then on.
     #[n(0)]
     Check(#[n(0)] Box<str>, #[n(1)] Revision),
-    /// Operator: forget the resource, and with it what was seen.
+    /// Deletes the fence and the token that it recorded. Intended for operators.
     #[n(1)]
     Delete(#[n(0)] Box<str>),
-    /// The same for many, as many as one entry does.
+    /// Deletes one batch of the fences whose names have a prefix.
     #[n(2)]
     DeleteNamed(#[n(0)] Named),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// The greatest token now, and before if there was one.
+    /// The accepted token, and the previous greatest token if there was one.
     #[n(0)]
     Passed(#[n(0)] Revision, #[n(1)] Option<Revision>),
-    /// What was forgotten.
+    /// The token that the deleted fence had recorded.
     #[n(1)]
     Deleted(#[n(0)] Option<Revision>),
     #[n(2)]
@@ -42,17 +42,17 @@ pub enum Outcome {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Refusal {
-    /// A greater token was seen: this one.
+    /// A greater token has been seen. Contains that token.
     #[n(0)]
     Stale(#[n(0)] Revision),
 }
 
-/// A fence as it is.
+/// The state of a fence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fence {
     /// The greatest token seen.
     pub token: Revision,
-    /// When it was raised last.
+    /// The revision at which the token was last raised.
     pub revision: Revision,
 }
 
@@ -62,18 +62,18 @@ struct Stored {
     token: Revision,
 }
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "fences";
-/// First byte of every key of a fence.
+/// The first byte of every fence key.
 pub const FAMILY: Family = Family(b'f');
 
-/// What a resource has seen; `None` if it was never checked.
+/// Returns a resource's fence, or `None` if no token was ever checked against it.
 #[must_use]
 pub fn read(view: View<'_>, resource: &str) -> Option<Fence> {
     view.get(&key(resource)).map(|record| Fence { token: token(record), revision: record.mod_revision })
 }
 
-/// Resources that start with `prefix`, after `after`, at most `limit`, in order of their bytes.
+/// Lists up to `limit` names of fences that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
@@ -112,17 +112,17 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
     }
 }
 
-/// No fence belongs to a session.
+/// Does nothing, because fences are not attached to sessions.
 pub(crate) fn released(_: &mut Txn<'_>, _: &[&(Key, Arc<Record>)], _: Cause) {}
 
-/// No fence waits for time.
+/// Does nothing, because fences have no timers.
 pub(crate) fn due(_: &mut Txn<'_>, _: &[u8]) {}
 
 pub(crate) fn drains(operation: &Operation) -> bool {
     matches!(operation, Operation::Delete(_) | Operation::DeleteNamed(_))
 }
 
-/// `raised`, `deleted`.
+/// Describes an event as `raised` or `deleted`.
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (name, _) = names::split(event.key.name())?;
     let op = if event.record.is_some() { "raised" } else { "deleted" };
@@ -139,5 +139,5 @@ fn key(resource: &str) -> Key {
 }
 
 fn token(record: &Record) -> Revision {
-    minicbor::decode::<Stored>(&record.value).expect("only a fence writes its key").token
+    minicbor::decode::<Stored>(&record.value).expect("a stored fence must decode").token
 }

@@ -1,16 +1,16 @@
-//! Groups: who is there, and which share of the work is whose.
+//! Group membership, and the assignment of work slots to members.
 //!
-//! A member is a key attached to its session, so the end of the session takes it out of the group. Keys, after the
-//! name:
+//! A member is a key that is attached to its session, so it leaves the group when the session ends. After the group's
+//! name, the keys are:
 //!
-//! | key | value | |
+//! | Key | Value | Notes |
 //! |---|---|---|
-//! | `m` id | the [`Member`] | |
-//! | `v` | the [`View`](Seen) | only while somebody is there: how many, and the revision at which that last changed |
+//! | `m` ID | [`Member`] | |
+//! | `v` | [`GroupSummary`] | The size and the view revision. Exists only while the group has members |
 //!
-//! The revision of the view changes when somebody comes, goes, or comes back in another session, and not when a member
-//! says something new. It is never used twice, so it tells one division of the work from another: what was done for
-//! an older view was done by somebody who may not have known better. See [`shares`].
+//! The view revision changes when a member joins, leaves or rejoins with another session, but not when it updates its
+//! payload. It is never reused, so it identifies one assignment of slots: work done under an older view may be based on
+//! an outdated assignment. See [`assign_slots`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,21 +29,21 @@ use crate::{Described, bounded, names};
 pub enum Operation {
     #[n(0)]
     Join(#[n(0)] Join),
-    /// Idempotent: who is not there has left.
+    /// Removes a member. Succeeds even if the member is not in the group.
     #[n(1)]
     Leave(#[n(0)] Leave),
 }
 
-/// Come, or say something new. A member that comes again in another session has moved there.
+/// Joins a group or updates a member. A member that joins again with another session moves to that session.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Join {
     /// 1..=512 bytes of UTF-8.
     #[n(0)]
     pub group: Box<str>,
-    /// 1..=512 bytes, one a member.
+    /// The member's ID: 1..=512 bytes, unique within the group.
     #[n(1)]
     pub id: Box<str>,
-    /// `Session` or `Private`; `Keep` for a member that is there.
+    /// `Session` or `Private`, or `Keep` for an existing member.
     #[n(2)]
     pub attach: Attach,
     /// At most 4 KiB.
@@ -62,37 +62,37 @@ pub struct Leave {
     pub group: Box<str>,
     #[n(1)]
     pub id: Box<str>,
-    /// If given, only if the member belongs to that session.
+    /// If set, the member must be attached to this session.
     #[n(2)]
     pub session: Option<SessionId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// The group as it is now, the session of the member, and whether it was not there before.
+    /// The group's new summary, the member's session, and whether the member is new.
     #[n(0)]
     Joined(#[n(0)] Seen, #[n(1)] SessionId, #[n(2)] bool),
-    /// The group as it is now, and whether the member was there.
+    /// The group's new summary, and whether the member existed.
     #[n(1)]
     Left(#[n(0)] Seen, #[n(1)] bool),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Refusal {
-    /// Something new was said without a session by one who is not there, or the session to leave is another one.
+    /// An update without a session named an unknown member, or a leave named the wrong session.
     #[n(0)]
     NotMember,
-    /// As many as may be are there.
+    /// The group has the maximum number of members.
     #[n(1)]
     Full(#[n(0)] u64),
 }
 
-/// What can be said of a group without looking at its members. One where nobody is has nothing but zeros.
+/// A group's size and view revision, available without reading its members. Both are 0 for an empty group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Seen {
     #[n(0)]
     pub size: u64,
-    /// When somebody last came or went.
+    /// The revision at which a member last joined or left.
     #[n(1)]
     pub view: Revision,
 }
@@ -105,30 +105,30 @@ pub struct Member {
     pub content_type: ContentType,
     #[n(2)]
     pub progress: Option<u8>,
-    /// Log time at which it came, in the session it is in.
+    /// The log time at which the member joined with its current session.
     #[n(3)]
     pub since: Timestamp,
 }
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "groups";
-/// First byte of every key of a group.
+/// The first byte of every group key.
 pub const FAMILY: Family = Family(b'g');
-/// Members of one group.
+/// Maximum number of members of one group.
 pub const MEMBERS: u64 = 10_000;
-/// Shares that one group's work can be cut into.
+/// Maximum number of slots into which a group's work can be divided.
 pub const SLOTS: u64 = 4_096;
 
 const MEMBER: u8 = b'm';
 const VIEW: u8 = b'v';
 
-/// How many are there, as of when.
+/// Returns a group's size and view revision.
 #[must_use]
 pub fn read(view: View<'_>, group: &str) -> Seen {
     view.get(&view_key(group)).map(|record| decoded(record)).unwrap_or_default()
 }
 
-/// The members in the order of their ids, with their sessions.
+/// Returns the members with their sessions, sorted by ID.
 pub fn members<'a>(
     view: View<'a>,
     group: &str,
@@ -141,55 +141,55 @@ pub fn members<'a>(
     })
 }
 
-/// One member.
+/// Returns one member and its session.
 #[must_use]
 pub fn member(view: View<'_>, group: &str, id: &str) -> Option<(SessionId, Member)> {
     let record = view.get(&member_key(group, id))?;
     Some((record.session?, decoded(record)))
 }
 
-/// Names of groups that start with `prefix`, after `after`, at most `limit`, in order of their bytes.
+/// Lists up to `limit` names of groups that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
 }
 
-/// What changes when somebody comes or goes, and not when one says something new.
+/// Selects the key that changes when a member joins or leaves, but not when a member is updated.
 #[must_use]
 pub fn turning_points(group: &str) -> Selection {
     Selection::Key(view_key(group))
 }
 
-/// What to watch for one member.
+/// Selects the key of one member.
 #[must_use]
 pub fn selection_of(group: &str, id: &str) -> Selection {
     Selection::Key(member_key(group, id))
 }
 
-/// A member, for as long as it is there in this session.
+/// Identifies a membership that lasts as long as the member is attached to `session`.
 #[must_use]
 pub fn stake(group: &str, id: &str, session: SessionId) -> Stake {
     Stake::key(Some(session), member_key(group, id))
 }
 
-/// The member as an event leaves it; `None` if it left, or the event is not of a member.
+/// Returns the member after an event, or `None` if it left or the event is not about a member.
 #[must_use]
 pub fn said(event: &Event) -> Option<Member> {
     member_of(&event.key)?;
     event.record.as_deref().map(decoded)
 }
 
-/// Whose each slot in `0..slots` is, as positions in `ids`; empty if nobody is there.
+/// Assigns each slot in `0..slots` to a member, given as an index into `ids`. Empty if there are no members.
 ///
-/// Rendezvous: each member draws a number for each slot, from its id and the number of the slot alone, and the highest
-/// has it. So every node, and every version, divides the work alike; and whoever comes takes only what is to be its
-/// own, and whoever goes leaves only that.
+/// This is rendezvous hashing: each member's score for a slot depends only on its ID and the slot number, and the
+/// highest score wins. Every node and every version therefore computes the same assignment. When a member joins or
+/// leaves, only the slots that it gains or owned move.
 #[must_use]
 pub fn shares<S: AsRef<str>>(ids: &[S], slots: u64) -> Vec<usize> {
     let seeds: Vec<u64> = ids.iter().map(|id| mixed(fnv(id.as_ref().as_bytes()))).collect();
     let owner = |slot: u64| {
         let salt = mixed(slot.wrapping_add(1));
-        // Of equal numbers the later in the order of the ids wins; any rule would do, if it is one.
+        // On a tie the later ID wins. Any rule would work, as long as it is always the same.
         (0..seeds.len()).max_by_key(|at| (mixed(seeds[*at] ^ salt), *at))
     };
     (0..slots).filter_map(owner).collect()
@@ -202,7 +202,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
     }
 }
 
-/// Sessions ended and their members are gone: count them out, once a group.
+/// Updates each affected group's size once, after the store has deleted the members of ended sessions.
 pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
     let mut groups: BTreeMap<String, u64> = BTreeMap::new();
     for (group, _) in gone.iter().filter_map(|(key, _)| member_of(key)) {
@@ -214,14 +214,14 @@ pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause
     }
 }
 
-/// No group waits for time.
+/// Does nothing, because groups have no timers.
 pub(crate) fn due(_: &mut Txn<'_>, _: &[u8]) {}
 
 pub(crate) fn drains(operation: &Operation) -> bool {
     matches!(operation, Operation::Leave(_))
 }
 
-/// `joined`, `updated`, `left`, `expired`.
+/// Describes an event as `joined`, `updated`, `left` or `expired`.
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (name, id) = member_of(&event.key)?;
     let session = event.record.as_ref().or(event.previous.as_ref())?.session;
@@ -273,7 +273,7 @@ fn depart(txn: &mut Txn<'_>, leave: &Leave) -> Result<Outcome, StoreRefusal> {
     Ok(Outcome::Left(count(txn, group, now.size.saturating_sub(1)), true))
 }
 
-/// Write how many are there now; nobody leaves no key.
+/// Writes the group's size with a new view revision. An empty group has no key.
 fn count(txn: &mut Txn<'_>, group: &str, size: u64) -> Seen {
     let seen = Seen { size, view: txn.revision() };
     if size == 0 {
@@ -292,7 +292,7 @@ fn member_key(group: &str, id: &str) -> Key {
     Key::new(FAMILY, &[&names::closed(group)[..], &[MEMBER], id.as_bytes()].concat())
 }
 
-/// Group and id of a member's key.
+/// Parses a member's key into the group's name and the member's ID.
 fn member_of(key: &Key) -> Option<(String, String)> {
     let (group, rest) = names::split(key.name())?;
     let id = rest.strip_prefix(&[MEMBER])?;
@@ -300,7 +300,7 @@ fn member_of(key: &Key) -> Option<(String, String)> {
 }
 
 fn decoded<'b, T: Decode<'b, ()>>(record: &'b Record) -> T {
-    minicbor::decode(&record.value).expect("only a group writes its keys")
+    minicbor::decode(&record.value).expect("a stored group value must decode")
 }
 
 /// FNV-1a, 64 bit.
@@ -310,7 +310,7 @@ fn fnv(bytes: &[u8]) -> u64 {
     })
 }
 
-/// The last step of `SplitMix64`: every bit of the number moves every bit of the answer.
+/// The finalizer of `SplitMix64`: every input bit affects every output bit.
 fn mixed(number: u64) -> u64 {
     let mut z = number.wrapping_add(0x9E37_79B9_7F4A_7C15);
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

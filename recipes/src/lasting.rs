@@ -1,15 +1,16 @@
-//! Objects that go by themselves, some time after they were last used.
+//! Idle TTLs: deletes an object automatically some time after its last use.
 //!
-//! One key behind the object's name and [`PART`], and a timer; none for those that stay until they are deleted.
+//! An object with a TTL has one key (its name followed by [`IDLE_TTL_TAG`]) and one timer. An object without a TTL has
+//! neither, and exists until it is deleted.
 
 use coracle_store::{Cause, ContentType, Key, Level, Millis, Refusal as StoreRefusal, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
 use crate::{row, timer};
 
-/// What follows the object's name in the key, and in what the timer says.
+/// The byte that follows the object's name in the key and in the timer's payload.
 pub(crate) const PART: u8 = b't';
-/// Shortest and longest time, in milliseconds.
+/// The allowed range of a TTL, in milliseconds.
 pub const MS: std::ops::RangeInclusive<u64> = 1_000..=366 * 86_400_000;
 
 #[derive(Clone, Copy, Encode, Decode)]
@@ -19,22 +20,22 @@ struct Lasting {
     /// Log time of the last use.
     #[n(1)]
     used: Timestamp,
-    /// When its timer runs out: at the end of the time, or before somebody used it again.
+    /// When the timer fires. This is earlier than the end of the TTL if the object was used after the timer was set.
     #[n(2)]
     due: Timestamp,
 }
 
-/// How long an object stays after its last use; `None`: until it is deleted.
+/// Returns how long an object is kept after its last use, or `None` if it is kept until it is deleted.
 pub(crate) fn of(view: View<'_>, object: &Key) -> Option<Millis> {
     find(view, object).map(|lasting| lasting.ttl)
 }
 
-/// Say how long an object stays.
+/// Sets or removes an object's TTL.
 ///
 /// # Errors
-/// [`StoreRefusal::OutOfBounds`].
+/// Returns [`StoreRefusal::OutOfBounds`] if the TTL is outside [`TTL_RANGE_MS`].
 pub(crate) fn set(txn: &mut Txn<'_>, object: &Key, ttl: Option<Millis>) -> Result<(), StoreRefusal> {
-    // Nodes that know no other level do not read it.
+    // Nodes that support only feature level 1 do not read the TTL.
     let ttl = ttl.filter(|_| txn.level() >= Level::TWO);
     if ttl == of(txn.view(), object) {
         return Ok(());
@@ -49,7 +50,7 @@ pub(crate) fn set(txn: &mut Txn<'_>, object: &Key, ttl: Option<Millis>) -> Resul
     Ok(())
 }
 
-/// It is used now.
+/// Records that the object is used now.
 pub(crate) fn touch(txn: &mut Txn<'_>, object: &Key) {
     let used = txn.now();
     if let Some(lasting) = find(txn.view(), object).filter(|lasting| lasting.used < used) {
@@ -57,7 +58,7 @@ pub(crate) fn touch(txn: &mut Txn<'_>, object: &Key) {
     }
 }
 
-/// It stays until it is deleted, or is deleted now.
+/// Removes an object's TTL and timer, either because the TTL is unset or because the object is being deleted.
 pub(crate) fn clear(txn: &mut Txn<'_>, object: &Key) {
     if let Some(lasting) = find(txn.view(), object) {
         timer::clear_of(txn, lasting.due, object, PART, &[]);
@@ -65,7 +66,7 @@ pub(crate) fn clear(txn: &mut Txn<'_>, object: &Key) {
     }
 }
 
-/// The timer has run out: whether nobody has used the object for so long. Otherwise it is looked at again.
+/// Handles the TTL timer. Returns whether the object has been idle for its whole TTL. If not, sets the timer again.
 pub(crate) fn is_over(txn: &mut Txn<'_>, object: &Key, is_used_now: bool) -> bool {
     let Some(mut lasting) = find(txn.view(), object) else { return false };
     if is_used_now {
@@ -81,7 +82,7 @@ pub(crate) fn is_over(txn: &mut Txn<'_>, object: &Key, is_used_now: bool) -> boo
 
 fn find(view: View<'_>, object: &Key) -> Option<Lasting> {
     let record = view.get(&key(object))?;
-    Some(minicbor::decode(&record.value).expect("only this module writes it"))
+    Some(minicbor::decode(&record.value).expect("a stored idle TTL must decode"))
 }
 
 fn write(txn: &mut Txn<'_>, object: &Key, lasting: Lasting) {

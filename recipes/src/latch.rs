@@ -1,14 +1,14 @@
-//! Latches: a count that goes down to zero once, and then everybody may pass for good.
+//! Countdown latches. A latch opens permanently when its count reaches zero.
 //!
-//! Whoever counts down gives an id, and counts once however often it says so. Keys, after the name:
+//! Each count-down has an ID, and repeating an ID has no effect. After the latch's name, the keys are:
 //!
-//! | key | value | |
+//! | Key | Value | Notes |
 //! |---|---|---|
-//! | `l` | count, and how much of it is left | the latch; stays until it is deleted |
-//! | `o` | nothing | while it is closed: what waits for the opening watches this key, not each count |
-//! | `i` id | nothing | who counted down; one written before the latch was made is left of another, and on its way out |
-//! | `d` id | nothing | who shall, if declared ([`crate::declared`]) |
-//! | `t` | how long it stays, if not until it is deleted ([`crate::lasting`]) | |
+//! | `l` | the initial and remaining count | Exists until the latch is deleted |
+//! | `o` | empty | Exists while the latch is closed. Waiters watch it, so a count-down does not wake them |
+//! | `i` ID | empty | An ID that has counted down. One that is older than the latch awaits cleanup |
+//! | `d` ID | empty | A declared member ([`crate::common::declared_members`]) |
+//! | `t` | the idle TTL | Only if one is set ([`crate::common::idle_ttl`]) |
 
 use std::sync::Arc;
 
@@ -27,10 +27,10 @@ pub enum Operation {
     Create(#[n(0)] Create),
     #[n(1)]
     CountDown(#[n(0)] CountDown),
-    /// Forget the latch and who counted. Those who wait are told that it is gone.
+    /// Deletes the latch and the IDs that counted down. Waiters learn that it was deleted.
     #[n(2)]
     Delete(#[n(0)] Box<str>),
-    /// The same for many, as many as one entry does.
+    /// Deletes one batch of the latches whose names have a prefix.
     #[n(3)]
     DeleteNamed(#[n(0)] Named),
 }
@@ -40,13 +40,13 @@ pub struct Create {
     /// 1..=512 bytes of UTF-8.
     #[n(0)]
     pub latch: Box<str>,
-    /// 1..=[`COUNT_MAX`]; the number of members, if there are any.
+    /// 1..=[`MAX_COUNT`]. If members are declared, their number is used instead.
     #[n(1)]
     pub count: u64,
-    /// Only these count down; at most 1 000, in order and without repetition.
+    /// If not empty, only these IDs may count down. At most 1,000, sorted and without duplicates.
     #[n(2)]
     pub members: Vec<Box<str>>,
-    /// So long after it was made or last counted down it is deleted. That can be changed later.
+    /// The latch is deleted this long after it was created or last counted down. The TTL can be changed later.
     #[n(3)]
     pub ttl: Option<Millis>,
 }
@@ -55,32 +55,32 @@ pub struct Create {
 pub struct CountDown {
     #[n(0)]
     pub latch: Box<str>,
-    /// Who counts; the second time of the same is the first. 1..=512 bytes.
+    /// Identifies the caller, in 1..=512 bytes. Repeating an ID has no effect.
     #[n(1)]
     pub id: Box<str>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// The latch; true if it was made now.
+    /// The latch, and whether this operation created it.
     #[n(0)]
     Latch(#[n(0)] Latch, #[n(1)] bool),
-    /// The latch; true if this counted, false if the id had counted before or the latch was open.
+    /// The latch, and whether the count changed. It does not if the ID had already counted or the latch was open.
     #[n(1)]
     Counted(#[n(0)] Latch, #[n(1)] bool),
-    /// What was forgotten.
+    /// The latch as it was before the deletion.
     #[n(2)]
     Deleted(#[n(0)] Latch),
     #[n(3)]
     DeletedNamed(#[n(0)] Forgotten),
 }
 
-/// A latch as it is.
+/// The state of a latch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Latch {
     #[n(0)]
     pub count: u64,
-    /// How many are still to count down. 0: it is open.
+    /// The number of count-downs still needed. At 0 the latch is open.
     #[n(1)]
     pub left: u64,
 }
@@ -89,64 +89,64 @@ pub struct Latch {
 pub enum Refusal {
     #[n(0)]
     NotFound,
-    /// It exists with another count or other members: the latch as it is.
+    /// The latch exists with a different count or different members. Contains its current state.
     #[n(1)]
     Exists(#[n(0)] Latch),
-    /// Members are declared, and this is none of them.
+    /// The latch declares members, and this ID is not one of them.
     #[n(2)]
     NotMember(#[n(0)] Box<str>),
 }
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "latches";
-/// First byte of every key of a latch.
+/// The first byte of every latch key.
 pub const FAMILY: Family = Family(b'a');
-/// The greatest count.
+/// The maximum count.
 pub const COUNT_MAX: u64 = 10_000;
 
 const LATCH: u8 = b'l';
 const CLOSED: u8 = b'o';
 const COUNTED: u8 = b'i';
 
-/// A latch, and the revision of its last change.
+/// Returns a latch and the revision of its last change.
 #[must_use]
 pub fn read(view: View<'_>, name: &str) -> Option<(Latch, Revision)> {
     let record = view.get(&key(name, LATCH))?;
     Some((decoded(record), record.mod_revision))
 }
 
-/// Members that have not counted down yet, the first `limit` in order; none if none are declared.
+/// Returns the first `limit` declared members that have not counted down. Empty if no members are declared.
 #[must_use]
 pub fn missing(view: View<'_>, name: &str, limit: usize) -> Vec<String> {
     let counted = |id: &String| has_counted(view, name, id);
     declared::list(view, FAMILY, &names::closed(name)).filter(|id| !counted(id)).take(limit).collect()
 }
 
-/// How long it stays after its last use; `None`: until it is deleted.
+/// Returns how long the latch is kept after its last use, or `None` if it is kept until it is deleted.
 #[must_use]
 pub fn ttl(view: View<'_>, name: &str) -> Option<Millis> {
     lasting::of(view, &names::object(FAMILY, name))
 }
 
-/// Names of latches that start with `prefix`, after `after`, at most `limit`, in order of their bytes.
+/// Lists up to `limit` names of latches that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
 }
 
-/// What changes when the latch is made, opens or goes, and at no count in between.
+/// Selects the key that changes when the latch is created, opens or is deleted, but not on other count-downs.
 #[must_use]
 pub fn turning_points(name: &str) -> Selection {
     Selection::Key(key(name, CLOSED))
 }
 
-/// The key whose history tells what became of a latch that is gone.
+/// Returns the latch's main key, whose history shows what happened to a deleted latch.
 #[must_use]
 pub fn whole(name: &str) -> Key {
     key(name, LATCH)
 }
 
-/// The latch that an event of [`whole`] leaves, or else the one it ended.
+/// Returns the latch's state after an event on [`latch_key`], or its last state if the event deleted it.
 #[must_use]
 pub fn told(event: &Event) -> Option<Latch> {
     event.record.as_ref().or(event.previous.as_ref()).map(|record| decoded(record))
@@ -164,7 +164,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
     }
 }
 
-/// No latch belongs to a session.
+/// Does nothing, because latches are not attached to sessions.
 pub(crate) fn released(_: &mut Txn<'_>, _: &[&(Key, Arc<Record>)], _: Cause) {}
 
 pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
@@ -182,7 +182,7 @@ pub(crate) fn drains(operation: &Operation) -> bool {
     matches!(operation, Operation::Delete(_) | Operation::DeleteNamed(_))
 }
 
-/// `created`, `opened`, `deleted` of the latch; `counted_down` of an id.
+/// Describes an event as `created`, `opened` or `deleted` for the latch, or `counted_down` for an ID.
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (name, rest) = names::split(event.key.name())?;
     let (op, item) = match (rest.split_first()?, &event.record) {
@@ -247,7 +247,7 @@ fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRefus
     Ok(Outcome::Counted(latch, true))
 }
 
-/// Whether an id has counted this latch down, and not one of the same name before it.
+/// Returns whether an ID has counted down this latch, ignoring keys left by a deleted latch of the same name.
 fn has_counted(view: View<'_>, name: &str, id: &str) -> bool {
     let made = |latch: &Arc<Record>| latch.create_revision;
     view.get(&key_of(name, id)).is_some_and(|counted| {
@@ -261,7 +261,7 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRefusal> {
     Ok(Outcome::Deleted(latch))
 }
 
-/// Delete a latch; thousands of counts are cleared away by and by. Answers how many keys went now.
+/// Deletes a latch, and returns how many keys this entry deleted. A large set of IDs is deleted by later entries.
 fn forget(txn: &mut Txn<'_>, name: &str) -> usize {
     let object = names::object(FAMILY, name);
     lasting::clear(txn, &object);
@@ -294,5 +294,5 @@ fn write(txn: &mut Txn<'_>, name: &str, latch: Latch) {
 }
 
 fn decoded<'b, T: Decode<'b, ()>>(record: &'b Record) -> T {
-    minicbor::decode(&record.value).expect("only a latch writes its keys")
+    minicbor::decode(&record.value).expect("a stored latch value must decode")
 }

@@ -1,10 +1,18 @@
-//! ⑤ The recipes: pure functions over a store transaction, one file each.
+//! The recipes (locks, queues, topics and the others), implemented as deterministic functions over a store transaction.
+//! Each recipe is one module.
 //!
-//! A recipe is a module with `NAME` (as in the URL) and `FAMILY` (the first byte of its keys), the types `Operation`,
-//! `Outcome` and `Refusal`, and six functions: `apply` (one operation), `released` (sessions ended: grant to whoever
-//! is next), `due` (one of its [`timer`]s has run out), `drains` (does an operation only give back?), `describe` (an
-//! event, for people) and `selection` (what to watch for one object). To add one, write its file and add one line to
-//! the list at [`recipes`], and say in [`rights`] what its operations need.
+//! A recipe defines `NAME` (its segment in API paths), `RESOURCE_TYPE` (the first byte of its keys), the types
+//! `Operation`, `Outcome` and `Rejection`, and six functions:
+//!
+//! - `apply` applies one operation.
+//! - `on_sessions_ended` reacts to the end of sessions, for example by granting a lock to the next waiter.
+//! - `on_timer` runs when one of the recipe's [`timer`]s fires.
+//! - `drains` returns whether an operation only frees resources, which is allowed even when the store is full.
+//! - `describe` turns a store event into a readable description.
+//! - `selection` returns the keys to watch for one object.
+//!
+//! To add a recipe, write its module, add a line to the [`recipes`] list, and state in [`auth`] which permissions its
+//! operations require.
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
@@ -48,22 +56,22 @@ pub use lasting::MS as LASTING_MS;
 pub use line::{Hold, Place, Terms, reason_of_break};
 pub use sweep::{Forgotten, Named, is_over};
 
-/// From the list of recipes: their operations, outcomes and refusals as one type each, and who gets what.
+/// Generates, from the list of recipes, the combined operation, outcome and rejection types and the dispatch functions.
 macro_rules! recipes {
     ($($number:tt $Recipe:ident $module:ident;)*) => {
-        /// Every recipe's operations.
+        /// An operation of any recipe.
         #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
         pub enum Operation {
             $(#[n($number)] $Recipe(#[n(0)] $module::Operation),)*
         }
 
-        /// Every recipe's outcomes.
+        /// The outcome of an operation of any recipe.
         #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
         pub enum Outcome {
             $(#[n($number)] $Recipe(#[n(0)] $module::Outcome),)*
         }
 
-        /// Every recipe's refusals.
+        /// A rejection (a deterministic error) of any recipe.
         #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
         pub enum Refusal {
             $(#[n($number)] $Recipe(#[n(0)] $module::Refusal),)*
@@ -115,8 +123,8 @@ macro_rules! recipes {
             }
         }
 
-        /// Describe an event of a recipe's key; `None` for keys that are nobody's business (counters of a line, and
-        /// so on) and for the store's own families.
+        /// Describes an event on a recipe's key. Returns `None` for internal keys, such as the counts of a wait queue,
+        /// and for the store's own resource types.
         #[must_use]
         pub fn describe(event: &Event) -> Option<Described> {
             match event.key.family() {
@@ -125,7 +133,7 @@ macro_rules! recipes {
             }
         }
 
-        /// The word for a family, as in the URL where it has one.
+        /// Returns the name of a resource type. For types that have an API path, this is the path segment.
         #[must_use]
         pub fn word(family: Family) -> &'static str {
             match family {
@@ -141,7 +149,7 @@ macro_rules! recipes {
             }
         }
 
-        /// The family of a recipe by that word.
+        /// Returns the resource type of the recipe with this name.
         #[must_use]
         pub fn family(word: &str) -> Option<Family> {
             match word {
@@ -150,11 +158,11 @@ macro_rules! recipes {
             }
         }
 
-        /// The words for all recipes, as in the URL.
+        /// The names of all recipes, as they appear in API paths.
         pub const FAMILIES: &[&str] = &[$($module::NAME),*];
 
-        /// What to watch to learn of any change to an object, such as `("locks", "deploy")`; `None` for an unknown
-        /// family. An empty name selects the whole family.
+        /// Returns the keys to watch for any change to an object, such as `("locks", "deploy")`, or `None` for an
+        /// unknown resource type. An empty name selects all objects of the type.
         #[must_use]
         pub fn selection(family: &str, name: &str) -> Option<Selection> {
             match family {
@@ -166,7 +174,7 @@ macro_rules! recipes {
     };
 }
 
-// The number is part of the log and disk format: a new recipe takes the next one, and none is ever used again.
+// The numbers are part of the log and disk format. A new recipe takes the next one, and none is ever reused.
 recipes! {
     0 Lock lock;
     1 Semaphore semaphore;
@@ -182,48 +190,48 @@ recipes! {
     11 V2 v2;
 }
 
-/// What to watch for the objects of a family whose names begin so.
+/// Returns the keys to watch for all objects of a resource type whose names start with `prefix`.
 #[must_use]
 pub fn selection_under(family: Family, prefix: &str) -> Selection {
     Selection::Prefix([&[family.0], &*names::open(prefix)].concat())
 }
 
-/// An operation of one recipe, and what it can come to.
+/// Links the operation type of one recipe to its outcome type.
 pub trait Verb: Into<Operation> {
     type Outcome: std::fmt::Debug;
 
-    /// The outcome, if it is one of that recipe.
+    /// Extracts this recipe's outcome. Returns `None` if the outcome belongs to another recipe.
     fn outcome(outcome: Outcome) -> Option<Self::Outcome>;
 }
 
-/// Every recipe's conditions, for `If-Held` and for transactions.
+/// A condition on a recipe's state, used by `If-Held` and by transactions.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Condition {
-    /// `locks/NAME; token=N`: that token is a current hold of the lock.
+    /// `locks/NAME; token=N`: the fencing token belongs to a current hold of the lock.
     #[n(0)]
     LockHeld(#[n(0)] Box<str>, #[n(1)] Revision),
-    /// `semaphores/NAME; token=N`: that token is a current hold of permits.
+    /// `semaphores/NAME; token=N`: the fencing token belongs to a current hold of permits.
     #[n(1)]
     PermitsHeld(#[n(0)] Box<str>, #[n(1)] Revision),
-    /// `elections/NAME; token=N`: that token is of the present term.
+    /// `elections/NAME; token=N`: the fencing token belongs to the current term.
     #[n(2)]
     Leads(#[n(0)] Box<str>, #[n(1)] Revision),
-    /// The counter's value stands to a number as said; a counter that was never written is 0.
+    /// The counter's value compares to the number in the given way. A counter that was never written is 0.
     #[n(8)]
     Counter(#[n(0)] Box<str>, #[n(1)] Comparison, #[n(2)] i64),
-    /// Family and name: that lock, semaphore or election is there. From level 4.
+    /// The lock, semaphore or election with this resource type and name exists. Requires feature level 4.
     #[n(9)]
     Stored(#[n(0)] Box<str>, #[n(1)] Box<str>),
 }
 
 impl Operation {
     /// # Errors
-    /// If the bytes are not an operation of this version.
+    /// Fails if the bytes are not an operation that this version knows.
     pub fn decode(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
         minicbor::decode(bytes)
     }
 
-    /// As an operation of the store.
+    /// Wraps the operation as a store operation.
     #[must_use]
     pub fn encode(&self) -> coracle_store::Operation {
         coracle_store::Operation::Program(encoded(self).into())
@@ -232,12 +240,12 @@ impl Operation {
 
 impl Outcome {
     /// # Errors
-    /// If the bytes are not an outcome of this version.
+    /// Fails if the bytes are not an outcome that this version knows.
     pub fn decode(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
         minicbor::decode(bytes)
     }
 
-    /// As an outcome of the store.
+    /// Wraps the outcome as a store outcome.
     #[must_use]
     pub fn encode(&self) -> coracle_store::Outcome {
         coracle_store::Outcome::Program(encoded(self).into())
@@ -246,7 +254,7 @@ impl Outcome {
 
 impl Refusal {
     /// # Errors
-    /// If the bytes are not a refusal of this version.
+    /// Fails if the bytes are not a rejection that this version knows.
     pub fn decode(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
         minicbor::decode(bytes)
     }
@@ -254,30 +262,32 @@ impl Refusal {
 
 impl Condition {
     /// # Errors
-    /// If the bytes are not a condition of this version.
+    /// Fails if the bytes are not a condition that this version knows.
     pub fn decode(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
         minicbor::decode(bytes)
     }
 
-    /// As a condition of the store.
+    /// Wraps the condition as a store condition.
     #[must_use]
     pub fn encode(&self) -> StoreCondition {
         StoreCondition::Program(encoded(self).into())
     }
 }
 
-/// A way along lines, from waiter to waiter in the order of their keys. What waits is in the order of the grants behind the
-/// name of its object and the byte of its part.
+/// Computes the wait queue positions of many waiters in one pass. Waiters must be visited in key order.
+///
+/// This relies on the key layout: after the object's name and the tag byte, waiter keys sort in grant order.
 #[derive(Debug, Default)]
 pub struct Walk {
-    /// The last one passed.
+    /// The last key that was counted.
     passed: Option<Key>,
-    /// How many of its line were.
+    /// The number of keys counted so far in that key's wait queue.
     ahead: u64,
 }
 
 impl Walk {
-    /// The place of a waiter in its line; 1 is next. `None`: as many `rows` were passed as may be, and it is further on.
+    /// Returns a waiter's position in its wait queue, where 1 is next. Each key scanned is subtracted from `rows`.
+    /// Returns `None` if `rows` is used up first; call again to continue.
     pub fn position(&mut self, view: View<'_>, key: &Key, rows: &mut usize) -> Option<u64> {
         let Some((_, [_, rest @ ..])) = names::split(key.name()) else { return Some(1) };
         let line = Key::new(key.family(), &key.name()[..key.name().len() - rest.len()]);
@@ -298,7 +308,7 @@ impl Walk {
     }
 }
 
-/// The program a Coracle node runs.
+/// The program that a Coracle node's store runs: it dispatches to all recipes.
 pub struct Recipes;
 
 impl coracle_store::Program for Recipes {
@@ -374,16 +384,16 @@ impl coracle_store::Program for Recipes {
     }
 }
 
-/// What a recipe's event means to people: used for `/v1/events` and for what a session holds.
+/// A readable description of a recipe's event. Used for `/v1/events` and to list what a session holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
-    /// `locks`
+    /// The resource type, such as `locks`.
     pub family: &'static str,
-    /// `acquired`, `waiting`, `released`, …
+    /// What happened, such as `acquired`, `waiting` or `released`.
     pub op: &'static str,
-    /// The object: the lock's name.
+    /// The name of the object, such as the lock's name.
     pub name: String,
-    /// What of it, if it has parts that are named: a message, an instance, a member.
+    /// The affected part of the object, if it has named parts: a message, an instance or a member.
     pub item: Option<String>,
     pub session: Option<SessionId>,
     pub token: Option<Revision>,
@@ -394,13 +404,13 @@ fn of_family(gone: &[(Key, Arc<Record>)], family: Family) -> Vec<&(Key, Arc<Reco
 }
 
 fn encoded(value: impl Encode<()>) -> Vec<u8> {
-    // Most are shorter: grown from nothing, they would be moved four times.
+    // Most values fit into 128 bytes. Growing from an empty vector would reallocate four times.
     let mut bytes = Vec::with_capacity(128);
     minicbor::encode(value, &mut bytes).expect("writing to memory cannot fail");
     bytes
 }
 
-/// What a key holds. Most is short: written where it is gathered, it needs no memory of its own on the way.
+/// Encodes the value of a key. Most values are short, and are encoded on the stack to avoid a temporary allocation.
 fn row(value: &impl Encode<()>) -> Value {
     let mut short = Cursor::new([0; 256]);
     match minicbor::encode(value, &mut short) {
@@ -409,7 +419,7 @@ fn row(value: &impl Encode<()>) -> Value {
     }
 }
 
-/// Refuse a text or number outside of its limits.
+/// Rejects a length or number that is outside `least..=most`. `what` names it in the rejection.
 fn bounded(what: &str, actual: usize, least: usize, most: usize) -> Result<(), StoreRefusal> {
     if (least..=most).contains(&actual) {
         return Ok(());

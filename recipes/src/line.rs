@@ -1,17 +1,17 @@
-//! A line of claims on one object: who was granted, and who waits in which order. What locks, semaphores and elections
-//! have in common.
+//! The wait queue shared by locks, semaphores and elections: it records who holds an object and who waits, in order.
 //!
-//! Each claim is one key, attached to its session, so that the end of the session removes it. Keys, after the name:
+//! Each claim is one key. It is attached to its session, so it is deleted when the session ends. After the object's
+//! name, the keys are:
 //!
-//! | key | value | |
+//! | Key | Value | Notes |
 //! |---|---|---|
-//! | `h` token, ordinal | the [`Hold`] | granted; in the order of the grants |
-//! | `h` | up to which token holds are over | only while many that were broken are cleared away ([`broken`]) |
-//! | `w` rank, revision of arrival, number within it | the [`Waiter`] | in the order in which they will be granted |
-//! | `c` | the [`Counts`] | only while there is more to count than one grant |
-//! | `b` token, ordinal | the reason of a break | for a moment, so that history tells it beside the end of the hold |
+//! | `h` token, ordinal | [`Hold`] | A granted claim. Sorted in grant order |
+//! | `h` | the last broken token | Only while a bulk break is being cleaned up ([`bulk_break`]) |
+//! | `w` rank, arrival revision, number in that entry | [`WaitingClaim`] | Sorted in the order of future grants |
+//! | `c` | [`ClaimCounts`] | Only while there is more to count than a single grant |
+//! | `b` token, ordinal | the reason for a break | Short-lived. Puts the reason into history with the end of the hold |
 //!
-//! A recipe decides who is granted; that touches the head of the line and nobody behind it.
+//! The recipe decides which waiter is granted. A grant touches only the head of the queue.
 
 mod broken;
 mod claims;
@@ -31,52 +31,52 @@ pub use claims::{Hold, Place};
 pub(crate) use reason::forget_reason;
 pub use reason::reason_of_break;
 
-/// Blockers named in an answer.
+/// Maximum number of blockers listed in a response.
 pub(crate) const BLOCKERS: usize = 16;
-/// Waiters in one line.
+/// Maximum number of waiters in one wait queue.
 pub const WAITERS: u64 = 10_000;
-/// Holders that are named where an object is shown.
+/// Maximum number of holders listed when an object is read.
 pub const HOLDERS: usize = 1_000;
 
-/// What a timer says that clears away broken holds.
+/// The tag of hold keys, and of the timer that deletes broken holds.
 pub(crate) const HOLD: u8 = b'h';
-/// What a timer says that goes on granting.
+/// The tag of waiter keys, and of the timer that continues granting.
 pub(crate) const WAIT: u8 = b'w';
 const COUNT: u8 = b'c';
-/// What a timer says that removes the reason of a break.
+/// The tag of a break reason's key, and of the timer that deletes it.
 pub(crate) const BROKEN: u8 = b'b';
 
-/// What a claim is about, beside whose it is.
+/// The recipe-specific part of a claim, such as a lock mode or a number of permits.
 pub trait Terms: Clone + Encode<()> + for<'b> Decode<'b, ()> {
     const FAMILY: Family;
 
-    /// Units it takes of what the object has.
+    /// Returns how many units of the object's capacity the claim uses.
     fn units(&self) -> u64 {
         0
     }
 
-    /// Whether both may hold at once: then neither is in the way of the other.
+    /// Returns whether both claims may hold at the same time, so that neither blocks the other.
     fn shares(&self, _: &Self) -> bool {
         false
     }
 }
 
-/// A session's one claim on an object; a waiting one with its key.
+/// A session's claim on an object. A waiting claim includes its key.
 pub(crate) enum Claimed<T> {
     Hold(Hold<T>),
     Wait(Key, Waiter<T>),
 }
 
-/// What a key of a line is, from the bytes after the name.
+/// The kind of a wait queue key, decoded from the bytes after the name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
     Hold(Revision),
     Wait,
-    /// Anything else: counts, reasons, and what a recipe has of its own.
+    /// Any other tag: counts, break reasons and recipe-specific keys.
     Other(u8),
 }
 
-/// One line, by what its keys begin with: family byte and name.
+/// A handle to one object's wait queue, identified by its key prefix (resource type byte and name).
 pub(crate) struct Line<T> {
     prefix: Key,
     terms: PhantomData<T>,
@@ -87,7 +87,7 @@ impl<T: Terms> Line<T> {
         Self { prefix: names::object(T::FAMILY, name), terms: PhantomData }
     }
 
-    /// The line that a key belongs to, its name, and what the key is.
+    /// Parses a key into its wait queue, the object's name and the kind of key.
     pub fn of(key: &Key) -> Option<(Self, String, Part)> {
         let (name, rest) = names::split(key.name())?;
         let part = match rest.split_first()? {
@@ -99,24 +99,24 @@ impl<T: Terms> Line<T> {
         Some((Self { prefix, terms: PhantomData }, name, part))
     }
 
-    /// If `key` is a position in a wait queue: the names of the objects that it waits for.
+    /// If `key` is a position in a wait queue, returns the names of the objects that it waits for.
     pub fn awaited(view: View<'_>, key: &Key) -> Option<Vec<Box<str>>> {
         let (_, name, Part::Wait) = Self::of(key)? else { return None };
         let Waiter::<T> { together, .. } = decoded(&view.get(key)?.value);
         Some(if together.is_empty() { vec![name.into()] } else { together })
     }
 
-    /// What all its keys begin with, family byte first.
+    /// Returns the prefix of all of the object's keys, including the resource type byte.
     pub fn prefix(&self) -> &[u8] {
         self.prefix.as_bytes()
     }
 
-    /// What its timers begin with.
+    /// Builds a timer payload from the object's name and `what`.
     pub fn timer(&self, what: &[u8]) -> Vec<u8> {
         [self.prefix.name(), what].concat()
     }
 
-    /// Holds in the order of their grants.
+    /// Returns the holds in grant order.
     pub fn holds<'a>(
         &self,
         view: View<'a>,
@@ -126,13 +126,13 @@ impl<T: Terms> Line<T> {
         view.span(&first, end.as_ref()).map(|(key, record)| (key, decoded(&record.value)))
     }
 
-    /// As many of them as are named, and whether there are more.
+    /// Returns up to [`MAX_LISTED_HOLDERS`] holds, and whether there are more.
     pub fn first_holds(&self, view: View<'_>) -> (Vec<Hold<T>>, bool) {
         let mut holds = self.holds(view).map(|(_, hold)| hold);
         (holds.by_ref().take(HOLDERS).collect(), holds.next().is_some())
     }
 
-    /// The first of them. Costs less than the first of all.
+    /// Returns the oldest hold. This is cheaper than `holds().next()`.
     pub fn first_hold(&self, view: View<'_>) -> Option<Hold<T>> {
         let (key, record) = view.front(self.part(HOLD)).next()?;
         if key.as_bytes().len() == self.prefix().len() + 1 {
@@ -141,15 +141,15 @@ impl<T: Terms> Line<T> {
         Some(decoded(&record.value))
     }
 
-    /// The hold with this token.
+    /// Returns the hold with this fencing token.
     pub fn hold_of(&self, view: View<'_>, token: Revision) -> Option<Hold<T>> {
         let own = self.key(HOLD, &token.0.to_be_bytes());
         let (_, record) = view.front(own).next().filter(|_| self.stands(view, token))?;
         Some(decoded(&record.value))
     }
 
-    /// Those in the way of a claim, at most [`BLOCKERS`]: who holds; where nobody does that it cannot share with, who is
-    /// ahead of its key in the line, or of its end.
+    /// Returns up to [`MAX_BLOCKERS`] claims that block a claim with `terms`. These are the incompatible holders or, if
+    /// there are none, the waiters ahead of `key` (all waiters if `key` is `None`).
     pub fn blockers(&self, view: View<'_>, terms: &T, key: Option<&Key>) -> Vec<Hold<T>> {
         let holders = self.holds(view).map(|(_, hold)| hold).take(BLOCKERS);
         let holders: Vec<_> = holders.filter(|hold| !hold.terms.shares(terms)).collect();
@@ -160,7 +160,7 @@ impl<T: Terms> Line<T> {
         ahead.take(BLOCKERS).map(|(_, waiter)| waiter.ahead()).collect()
     }
 
-    /// The line in the order of the grants to come.
+    /// Returns the waiters in the order in which they will be granted.
     pub fn waiters<'a>(
         &self,
         view: View<'a>,
@@ -168,13 +168,13 @@ impl<T: Terms> Line<T> {
         view.under(self.part(WAIT)).map(|(key, record)| (key, decoded(&record.value)))
     }
 
-    /// Who is granted next. Costs less than the first of all.
+    /// Returns the waiter that is granted next. This is cheaper than `waiters().next()`.
     pub fn first_waiter(&self, view: View<'_>) -> Option<(Key, Waiter<T>)> {
         let (key, record) = view.front(self.part(WAIT)).next()?;
         Some((key.clone(), decoded(&record.value)))
     }
 
-    /// Those of the line from a place to before another; without one, to the end.
+    /// Returns the waiters from `start` up to, but excluding, `end`. Without `end`, continues to the end of the queue.
     pub fn waiters_between<'a>(
         &self,
         view: View<'a>,
@@ -186,12 +186,12 @@ impl<T: Terms> Line<T> {
         span.map(|(key, record)| (key, decoded(&record.value)))
     }
 
-    /// Before the first place of the line.
+    /// Returns a key that sorts before the first waiter.
     pub fn front(&self) -> Key {
         self.part(WAIT)
     }
 
-    /// The rank of a waiter, from its key.
+    /// Extracts a waiter's rank from its key.
     pub fn rank(&self, key: &Key) -> u8 {
         key.as_bytes()[self.prefix().len() + 1]
     }
@@ -203,12 +203,12 @@ impl<T: Terms> Line<T> {
         }
     }
 
-    /// What no counts mean: nobody waits, and whoever holds was the first.
+    /// Returns the counts that a missing counts key implies: no waiters, and a holder, if any, was the first grant.
     fn without_counts(&self, view: View<'_>) -> Counts {
         Counts { granted: u64::from(self.first_hold(view).is_some()), ..Counts::default() }
     }
 
-    /// Write the counts, after the hold they are about; those that say nothing leave no key.
+    /// Writes the counts, or deletes their key if they equal the implied counts. Call this after writing the hold.
     pub fn set_counts(&self, txn: &mut Txn<'_>, counts: Counts) {
         let key = self.part(COUNT);
         if counts == self.without_counts(txn.view()) {
@@ -218,7 +218,8 @@ impl<T: Terms> Line<T> {
         }
     }
 
-    /// The same where nobody takes the place of who left: the counts of an object that is idle by that are never written.
+    /// Like [`Self::set_counts`], for a release without an immediate successor: an idle object's counts are not
+    /// written.
     pub fn settle_counts(&self, txn: &mut Txn<'_>, counts: Counts) {
         if counts.waiting == 0 && self.first_hold(txn.view()).is_none() {
             txn.delete(&self.part(COUNT), Cause::Command);
@@ -227,24 +228,25 @@ impl<T: Terms> Line<T> {
         }
     }
 
-    /// At most so many keys are there, of whatever part. None: nobody holds, nobody waits, nothing else is known of it.
+    /// Returns whether the object has at most `keys` keys of any kind. With 0, this tests that nothing at all is
+    /// stored.
     pub fn has_at_most(&self, view: View<'_>, keys: usize) -> bool {
         view.front(self.prefix.clone()).nth(keys).is_none()
     }
 
-    /// Nobody holds and nobody waits.
+    /// Returns whether there are neither holders nor waiters.
     pub fn is_idle(&self, view: View<'_>) -> bool {
         self.first_hold(view).is_none() && self.first_waiter(view).is_none()
     }
 
-    /// Forget the counts if nobody holds and nobody waits.
+    /// Deletes the counts if there are neither holders nor waiters.
     pub fn tidy(&self, txn: &mut Txn<'_>) {
         if self.is_idle(txn.view()) {
             txn.delete(&self.part(COUNT), Cause::Command);
         }
     }
 
-    /// A session's claim: the hold, if it has one.
+    /// Returns a session's claim. If the session both holds and waits, returns the hold.
     pub fn claim(&self, view: View<'_>, session: SessionId) -> Option<Claimed<T>> {
         let part = self.prefix().len();
         let mut own = view.attached_under(session, self.prefix());
@@ -259,31 +261,31 @@ impl<T: Terms> Line<T> {
         })
     }
 
-    /// A session's place in the line, also of one that holds as well.
+    /// Returns a session's waiting claim, even if the session also holds.
     pub fn waiter(&self, view: View<'_>, session: SessionId) -> Option<(Key, Waiter<T>)> {
         let key = view.attached_under(session, self.part(WAIT).as_bytes()).next()?;
         Some((key.clone(), decoded(&view.get(key)?.value)))
     }
 
-    /// How many are ahead of a waiter. Costs the way to the nearer end of the line.
+    /// Returns the number of waiters ahead of `key`. The cost is the distance to the nearer end of the queue.
     pub fn ahead(&self, view: View<'_>, key: &Key) -> u64 {
         let line = view.under(self.part(WAIT));
         ahead(line.map(|(key, _)| key), key, || self.counts(view).waiting)
     }
 
-    /// Where a waiter is. Costs the way to the nearer end of the line.
+    /// Returns a waiter's position and blockers. The cost is the distance to the nearer end of the queue.
     pub fn place(&self, view: View<'_>, key: &Key, waiter: Waiter<T>) -> Place<T> {
         let blockers = self.blockers(view, &waiter.terms, Some(key));
         waiter.place(self.ahead(view, key) + 1, blockers)
     }
 
-    /// Make it a holder now. The counts are written by the caller.
+    /// Grants a claim with a new fencing token. The caller must write `counts`.
     pub fn grant(&self, txn: &mut Txn<'_>, counts: &mut Counts, waiter: Waiter<T>) -> Hold<T> {
         let token = txn.token();
         self.grant_as(txn, counts, waiter, token)
     }
 
-    /// The same with a token that was given out for it, and perhaps for more.
+    /// Like [`Self::grant`], with a token that the caller allocated and may use for several objects.
     pub fn grant_as(
         &self,
         txn: &mut Txn<'_>,
@@ -300,7 +302,7 @@ impl<T: Terms> Line<T> {
         hold
     }
 
-    /// Grant to the waiter of a key: it leaves the line.
+    /// Removes the waiter at `key` from the queue and grants its claim.
     pub fn grant_waiting(
         &self,
         txn: &mut Txn<'_>,
@@ -313,7 +315,7 @@ impl<T: Terms> Line<T> {
         self.grant(txn, counts, waiter)
     }
 
-    /// Write a hold, new or changed.
+    /// Writes a new or changed hold.
     pub fn set_hold(&self, txn: &mut Txn<'_>, hold: &Hold<T>) {
         txn.put(self.hold_key(hold), row(hold), ContentType::Binary, Some(hold.session));
     }
@@ -322,10 +324,10 @@ impl<T: Terms> Line<T> {
         self.key(HOLD, &hold.numbers())
     }
 
-    /// End a hold. One that was granted in this very entry stays: nobody would ever have seen it.
+    /// Ends a hold. The caller must write `counts`.
     ///
     /// # Errors
-    /// [`StoreRefusal::DuplicateKey`].
+    /// Returns [`StoreRefusal::DuplicateKey`] if this same entry granted the hold, because no client would ever see it.
     pub fn end(
         &self,
         txn: &mut Txn<'_>,
@@ -342,31 +344,31 @@ impl<T: Terms> Line<T> {
         Ok(())
     }
 
-    /// Put it into the line, behind those of its rank and before those of a greater one.
+    /// Adds a waiter after all waiters of the same rank, and before those of a greater rank.
     pub fn join(&self, txn: &mut Txn<'_>, counts: &mut Counts, waiter: &Waiter<T>, rank: u8) {
         counts.waiting += 1;
-        // Two arrivals of one entry have one revision.
+        // Arrivals in the same entry share a revision, so a number distinguishes them.
         let (arrival, number) = (txn.revision().0.to_be_bytes(), u64::from(txn.number()).to_be_bytes());
         let key = self.part(WAIT).within(&[&[rank], &arrival, &number]);
         txn.put(key.clone(), row(waiter), ContentType::Binary, Some(waiter.session));
         txn.record_waiter(&key);
     }
 
-    /// Take a waiter out of the line.
-    #[allow(clippy::unused_self, reason = "reads like the rest of what a line does")]
+    /// Removes a waiter from the queue.
+    #[allow(clippy::unused_self, reason = "consistent with the other wait queue methods")]
     pub fn leave(&self, txn: &mut Txn<'_>, counts: &mut Counts, key: &Key) {
         txn.delete(key, Cause::Command);
         counts.waiting = counts.waiting.saturating_sub(1);
     }
 
-    /// The same because it can never be granted.
-    #[allow(clippy::unused_self, reason = "reads like the rest of what a line does")]
+    /// Removes a waiter whose claim can never be granted.
+    #[allow(clippy::unused_self, reason = "consistent with the other wait queue methods")]
     pub fn turn_away(&self, txn: &mut Txn<'_>, counts: &mut Counts, key: &Key) {
         txn.delete(key, Cause::Broken);
         counts.waiting = counts.waiting.saturating_sub(1);
     }
 
-    /// Sessions ended, and these of their keys are gone: correct the counts.
+    /// Corrects the counts after the store has deleted the keys of ended sessions.
     pub fn left(&self, txn: &mut Txn<'_>, waiters: u64, units: u64) {
         if waiters > 0 || units > 0 {
             let mut counts = self.counts(txn.view());
@@ -380,7 +382,7 @@ impl<T: Terms> Line<T> {
         self.prefix.within(&[&[part], rest])
     }
 
-    /// A key that has nothing behind its part, and what all keys of a part begin with.
+    /// Returns the key that consists of only the tag `part`. It is also the prefix of all keys with that tag.
     pub fn part(&self, part: u8) -> Key {
         self.prefix.within(&[&[part]])
     }
@@ -395,7 +397,7 @@ impl<T: Terms> Claimed<T> {
     }
 }
 
-/// How many of a line are ahead of one of them, of so many in all: counted from both ends at once.
+/// Counts the keys ahead of `one`, scanning from both ends at once. `in_all` returns the length of the queue.
 pub(crate) fn ahead<'a>(
     mut line: impl DoubleEndedIterator<Item = &'a Key>,
     one: &Key,
@@ -414,5 +416,5 @@ pub(crate) fn ahead<'a>(
 }
 
 pub(crate) fn decoded<'b, T: Decode<'b, ()>>(value: &'b [u8]) -> T {
-    minicbor::decode(value).expect("only a line writes its keys")
+    minicbor::decode(value).expect("a stored wait queue value must decode")
 }

@@ -1,19 +1,20 @@
-//! Locks: exclusive hold and ordered control, one fair line, fencing tokens.
+//! Exclusive and shared locks, with a fair wait queue and fencing tokens.
 //!
-//! A lock exists while somebody holds it or it is configured. Nobody waits for a lock that nobody holds, unless it is
-//! closed for a while or some claim at the head of the line needs other locks as well. Its claims are a
-//! [`crate::line`], whose waiters rank in the order of their arrival, except that one who goes from shared to exclusive is
-//! ahead of all. Beside them there are, after the name:
+//! A lock exists while it is held or configured. A free lock has no waiters, unless it is temporarily closed or the
+//! claim at the head of its queue also needs other locks. The claims are a [`crate::wait_queue`]. Waiters are ordered
+//! by arrival, except that an upgrade from shared to exclusive goes first. After the lock's name, the other keys are:
 //!
-//! | key | value | |
+//! | Key | Value | Notes |
 //! |---|---|---|
-//! | `s` | the [`Config`] | if it is not the default |
-//! | `d` | a [`Closure`] | closed for a while: after an expiry, or after a hold that was shorter than it must be |
+//! | `s` | [`Config`] | Only if it is not the default |
+//! | `d` | [`LockClosure`] | Only while the lock is closed, after an expiry or a hold shorter than `min_hold` |
 //!
-//! The entry that frees a lock also grants it ([`advance`]): to the waiter at the head, and if that one shares, to those
-//! behind it up to the first that does not. An arrival is granted at once if the lock is free, or if it is shared, wants
-//! to share and nobody waits: so a queued writer stops later readers. A claim on several locks stands in the lines of
-//! all of them and is granted in the one entry in which it is at the head of each and each admits it.
+//! The entry that frees a lock also grants it ([`grant`]) to the first waiter. If that claim is shared, the shared
+//! claims directly behind it are granted too. A new claim is granted immediately if the lock is free, or if both the
+//! claim and the current holds are shared and the queue is empty. A queued writer therefore blocks later readers.
+//!
+//! A claim on several locks waits in all of their queues. It is granted in a single entry, once it is at the head of
+//! every queue and every lock admits it.
 
 mod acquire;
 mod advance;
@@ -40,29 +41,29 @@ pub use operation::{
     Acquire, AcquireMany, Claim, Config, Hold, Mode, Operation, Outcome, Place, Refusal, Turn, TurnOfMany,
 };
 
-/// What a lock looks like from outside: holders, then waiters in the order they will be granted.
+/// The result of reading a lock: its holders, and its waiters in grant order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
-    /// The first [`HOLDERS`].
+    /// The first [`MAX_LISTED_HOLDERS`] holders.
     pub holders: Vec<Hold>,
     pub more_holders: bool,
     pub waiters: Vec<Place>,
-    /// Waiters in all; `waiters` may be cut at the caller's limit.
+    /// The total number of waiters. `waiters` may be truncated at the caller's limit.
     pub waiting: usize,
     pub config: Option<Config>,
-    /// Nothing is granted before this moment.
+    /// Nothing is granted before this time.
     pub closed_until: Option<Timestamp>,
 }
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "locks";
-/// First byte of every key of a lock.
+/// The first byte of every lock key.
 pub const FAMILY: Family = Family(b'l');
-/// Locks claimed together.
+/// Maximum number of locks in one claim.
 pub const TOGETHER: usize = 32;
-/// Longest time that a lock is closed after an expiry, in milliseconds.
+/// Maximum `lock_delay` (how long a lock stays closed after an expiry), in milliseconds.
 pub const DELAY_MS: u64 = 60_000;
-/// Longest least and greatest time of a hold, in milliseconds.
+/// Maximum `min_hold` and `max_hold`, in milliseconds.
 pub const HOLD_MS: u64 = 86_400_000;
 
 impl Terms for Mode {
@@ -75,7 +76,7 @@ impl Terms for Mode {
 
 type Lock = Line<Mode>;
 
-/// The turn of a session's claim. For a waiter it costs the way to the nearer end of the line.
+/// Returns the state of a session's claim. For a waiter, the cost is the distance to the nearer end of the queue.
 #[must_use]
 pub fn poll(view: View<'_>, lock: &str, session: SessionId) -> Turn {
     let lock = Lock::new(lock);
@@ -86,7 +87,7 @@ pub fn poll(view: View<'_>, lock: &str, session: SessionId) -> Turn {
     }
 }
 
-/// The turn of a hold that is to be converted to this mode.
+/// Returns the state of a session's request to convert its hold to `mode`.
 #[must_use]
 pub fn poll_convert(view: View<'_>, lock: &str, session: SessionId, mode: Mode) -> Turn {
     match (poll(view, lock, session), Lock::new(lock).waiter(view, session)) {
@@ -98,7 +99,7 @@ pub fn poll_convert(view: View<'_>, lock: &str, session: SessionId, mode: Mode) 
     }
 }
 
-/// The turn of a claim on several locks.
+/// Returns the state of a session's claim on several locks.
 #[must_use]
 pub fn poll_many(view: View<'_>, names: &[Box<str>], session: SessionId) -> TurnOfMany {
     let mut holds = Vec::new();
@@ -121,20 +122,21 @@ pub fn poll_many(view: View<'_>, names: &[Box<str>], session: SessionId) -> Turn
     }
 }
 
-/// Whether the session's place in the line, if it has one, is for these locks together. None stands for the lock alone.
+/// Returns whether the session does not wait for `lock`, or waits with a claim on exactly the locks `together`. An
+/// empty `together` means a claim on this lock alone.
 #[must_use]
 pub fn waits_only_for(view: View<'_>, lock: &str, session: SessionId, together: &[Box<str>]) -> bool {
     Lock::new(lock).waiter(view, session).is_none_or(|(_, waiter)| waiter.together == together)
 }
 
-/// What the key of each claim on a lock begins with, family byte first.
+/// Returns the prefix of all of a lock's keys, including the resource type byte.
 #[must_use]
 pub fn prefix(lock: &str) -> Vec<u8> {
     Lock::new(lock).prefix().to_vec()
 }
 
-/// A lock with its first `limit` waiters; `None` if nobody holds or waits and nothing is configured. The places name no
-/// blockers: those are the holders.
+/// Reads a lock with its first `limit` waiters. Returns `None` if it has no holders, waiters or configuration and is
+/// not closed. The positions list no blockers, because those are the holders.
 #[must_use]
 pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<Shown> {
     let lock = Lock::new(name);
@@ -148,19 +150,19 @@ pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<Shown> {
     is_there.then_some(Shown { holders, more_holders, waiters, waiting, config, closed_until })
 }
 
-/// How many claims stand in the line of a lock. Costs the same however many.
+/// Returns the length of a lock's wait queue. The cost does not depend on the length.
 #[must_use]
 pub fn waiting(view: View<'_>, name: &str) -> u64 {
     Lock::new(name).counts(view).waiting
 }
 
-/// Names of locks that start with `prefix`, after `after`, at most `limit`, in order of their bytes.
+/// Lists up to `limit` names of locks that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
 }
 
-/// What a session has of a lock: its hold, or its place in the line.
+/// Identifies a session's hold or wait queue position on a lock.
 #[must_use]
 pub fn stake(name: &str, session: SessionId) -> Stake {
     Stake::under(session, names::object(FAMILY, name))
@@ -179,7 +181,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
     }
 }
 
-/// Whether the token is a current hold of the lock.
+/// Checks that the fencing token belongs to a current hold of the lock.
 pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), StoreRefusal> {
     let lock = Lock::new(name);
     if lock.hold_of(view, token).is_some() || (Flaw::GuardTakesOldToken.is_on() && !lock.is_idle(view)) {
@@ -188,7 +190,7 @@ pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), S
     Err(Refusal::FenceStale(lock.holds(view).next_back().map(|(_, hold)| hold.token)).into())
 }
 
-/// Sessions ended and their claims are gone: let each line close up, then move.
+/// Corrects the counts and grants the next waiters, after the store has deleted the claims of ended sessions.
 pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
     advance::released(txn, gone, cause);
 }
@@ -197,7 +199,7 @@ pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
     config::due(txn, what);
 }
 
-/// Everything but a new claim or configuration makes the line shorter, or moves a hold.
+/// All operations except acquiring and configuring only shorten the queue or move a hold.
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
         Operation::Acquire(_) | Operation::AcquireMany(_) | Operation::Configure(..) => false,
@@ -207,8 +209,11 @@ pub(crate) fn drains(operation: &Operation) -> bool {
     }
 }
 
-/// `acquired`, `converted`, `counted`, `overdue`, `released`, `broken`, `expired`; `waiting`, `left` (granted or
-/// withdrawn: if granted, the same change has an `acquired`), `expired`; `closed`, `open`; `configured`.
+/// Describes an event as one of:
+///
+/// - hold: `acquired`, `converted`, `counted`, `overdue`, `released`, `broken`, `expired`
+/// - waiter: `waiting`, `left` (withdrawn, or granted if the same change has `acquired`), `expired`
+/// - lock: `closed`, `open`, `configured`
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (_, name, part) = Lock::of(&event.key)?;
     let hold =
@@ -257,7 +262,7 @@ fn release(txn: &mut Txn<'_>, claim: &Claim) -> Result<Outcome, StoreRefusal> {
         return Ok(Outcome::StillHeld(hold));
     }
     if lock.has_at_most(txn.view(), 1) {
-        // Nobody waits and nothing is configured: with the hold goes the lock.
+        // The hold is the lock's only key, so there are no waiters to grant and no configuration to apply.
         lock.end(txn, &mut Counts::default(), &ended, Cause::Command)?;
         config::clear_overdue(txn, &lock, &ended);
         return Ok(Outcome::Freed(vec![ended], Vec::new()));
@@ -269,14 +274,14 @@ fn release(txn: &mut Txn<'_>, claim: &Claim) -> Result<Outcome, StoreRefusal> {
 fn withdraw(txn: &mut Txn<'_>, claim: &Claim) -> Outcome {
     let lock = Lock::new(&claim.lock);
     match lock.waiter(txn.view(), claim.session) {
-        // Readers behind a writer that gives up need not wait for the readers before it.
+        // If a writer gives up, the readers behind it can join the current readers.
         Some((key, waiter)) => Outcome::Freed(Vec::new(), advance::leave(txn, lock, &key, &waiter)),
         None => Outcome::Freed(Vec::new(), Vec::new()),
     }
 }
 
-/// The new holder keeps what it said when it joined the line; one that was not in line takes over the meta of the
-/// hold, and the name of its session says who it is.
+/// Transfers a hold to the session `to`. If that session was waiting, it keeps the owner and note of its own claim.
+/// Otherwise it inherits the hold's note, and its session name becomes the owner.
 fn transfer(txn: &mut Txn<'_>, claim: &Claim, to: SessionId) -> Result<Outcome, StoreRefusal> {
     let (lock, view) = (Lock::new(&claim.lock), txn.view());
     let hold = match lock.claim(view, claim.session) {

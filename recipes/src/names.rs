@@ -1,16 +1,16 @@
-//! Names of objects inside keys: in name order, and none the beginning of another.
+//! Encodes object names inside keys so that keys sort by name and no encoded name is a prefix of another.
 //!
-//! A name may be any UTF-8, NUL included. NUL is written as `00 FF` and the name ends with `00 01`: both sort as
-//! they should, and what belongs to `a` never begins like what belongs to `ab`. Behind the name, each recipe has
-//! its own subspaces.
+//! A name is any UTF-8 string, and may contain NUL. NUL is encoded as `00 FF`, and the name is terminated by `00 01`.
+//! This preserves the sort order, and a key of object `a` never has the prefix of object `ab`. Each recipe defines its
+//! own subspaces after the name.
 
 use coracle_store::{Family, Key, View};
 
-/// The end of a name.
+/// The bytes that terminate an encoded name.
 const END: [u8; 2] = [0, 1];
 
-/// Names of a family's objects that start with `prefix`, after `after`, at most `limit`, in order of their bytes.
-/// Costs one look-up a name, however many keys belong to it.
+/// Lists up to `limit` names of a resource type's objects that start with `prefix` and sort after `after`, in byte
+/// order. Costs one lookup per name, regardless of how many keys the object has.
 pub(crate) fn list(
     view: View<'_>,
     family: Family,
@@ -32,7 +32,7 @@ pub(crate) fn list(
     found
 }
 
-/// The name as it begins a key, without its end: the prefix of all names that start with it.
+/// Encodes a name without the terminator. The result is a prefix of all encoded names that start with `name`.
 pub(crate) fn open(name: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(name.len() + 24);
     for byte in name.bytes() {
@@ -44,7 +44,7 @@ pub(crate) fn open(name: &str) -> Vec<u8> {
     bytes
 }
 
-/// What all keys of an object begin with.
+/// Returns the prefix shared by all keys of an object.
 pub(crate) fn object(family: Family, name: &str) -> Key {
     if name.contains('\0') {
         return Key::new(family, &closed(name));
@@ -52,14 +52,14 @@ pub(crate) fn object(family: Family, name: &str) -> Key {
     Key::new(family, &[]).within(&[name.as_bytes(), &END])
 }
 
-/// The whole name: the prefix of all that belongs to it.
+/// Encodes a name with its terminator. The result is a prefix of only this object's keys.
 pub(crate) fn closed(name: &str) -> Vec<u8> {
     let mut bytes = open(name);
     bytes.extend(END);
     bytes
 }
 
-/// The name at the beginning of a key's bytes, and what follows it.
+/// Decodes the name at the start of `bytes`, and returns it with the remaining bytes.
 pub(crate) fn split(bytes: &[u8]) -> Option<(String, &[u8])> {
     let mut name = Vec::new();
     let mut rest = bytes;

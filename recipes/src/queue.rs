@@ -1,28 +1,28 @@
-//! Queues: messages in order, each assigned by the server to the receiver that has waited longest.
+//! Message queues. The server assigns each message, in order, to the receiver that has waited longest.
 //!
-//! A message is one key with what was sent, written once, and one small key that says where it stands: ready (in the
-//! order of delivery), blocked (behind another of its group), delayed or in flight. A receive takes from the front,
-//! and no operation costs more because of messages that it does not touch:
+//! A message has two keys: its body, which is written once, and a small state key. The state is ready, blocked (behind
+//! another message of its group), delayed or in flight. A receive takes from the front, and the cost of an operation
+//! does not depend on messages that it does not touch. After the queue's name, the keys are:
 //!
-//! | key, after the name | value | |
+//! | Key | Value | Notes |
 //! |---|---|---|
-//! | `c` | the [`Config`] | if configured |
-//! | `h` | counts, and whether it is configured | while there are messages or waiters, or dropped ones are remembered |
-//! | `b` id | the message | in the order of the sends |
-//! | `r` slot, order, id | deliveries so far | ready, in the order of delivery; slots are generations of a barrier queue |
-//! | `o` group | who stands for the group | while it has messages |
-//! | `g` group, place | | behind another of their group |
-//! | `d` id | until when | delayed, also before the next try |
-//! | `f` id | the delivery | in flight; attached to the session it depends on |
-//! | `w` ticket | what it asked for | a receiver in line, attached to its session |
-//! | `p` ticket | what it was assigned | until the receiver has collected it |
-//! | `k` | | the one consumer of a queue with `single_active`, attached to its session |
-//! | `u` dedup id | the message | sent within the window; a purge leaves it |
-//! | `l` life | the same keys again | messages since the queue was deleted: `delete` |
+//! | `c` | [`Config`] | Only if the queue is configured |
+//! | `h` | counts, and whether it is configured | While there are messages, waiters or a count of dropped messages |
+//! | `b` ID | the message body | Sorted in send order |
+//! | `r` slot, order, ID | delivery history | Ready, in delivery order. A slot is a generation of a barrier queue |
+//! | `o` group | the head of the message group | While the group has messages |
+//! | `g` group, position | delivery history | Blocked behind another message of the group |
+//! | `d` ID | the end of the delay | Delayed, either on send or before a retry |
+//! | `f` ID | the delivery | In flight. Attached to the session on which it depends |
+//! | `w` ticket | the receive options | A waiting receiver. Attached to its session |
+//! | `p` ticket | the assigned messages | Until the receiver collects them |
+//! | `k` | | The active consumer of a `single_active` queue. Attached to its session |
+//! | `u` dedup ID | the message ID | A send within the deduplication window. A purge keeps it |
+//! | `l` incarnation | the same keys again | The messages sent since the queue was deleted (see `delete`) |
 //!
-//! The entry that makes a message ready also assigns it ((`Desk::finish`)). A receiver that waited *collects* what
-//! it was assigned before it answers its caller: if it dies before, the message returns as if nothing had happened.
-//! Generations, conditions and finalizers of barrier queues are in [`barrier`].
+//! The entry that makes a message ready also assigns it (`QueueTxn::finish`). A receiver that waited must *collect* its
+//! assigned messages before it responds to its client. If it fails first, the messages are requeued and the attempt
+//! does not count. The generations, conditions and finalizers of barrier queues are in [`barrier`].
 
 mod admin;
 mod backlog;
@@ -78,63 +78,63 @@ pub use progress::{Own, Progress, broadcast, items, own, progress, slot_of, watc
 pub(crate) use redrive::dead_letters;
 pub use state::{Role, Terms};
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "queues";
-/// First byte of every key of a queue.
+/// The first byte of every queue key.
 pub const FAMILY: Family = Family(b'q');
-/// What the name of a dead letter queue ends with.
+/// The suffix of a dead-letter queue's name.
 pub const DEAD: &str = ".dead";
-/// Receivers in one line.
+/// Maximum number of receivers that wait on one queue.
 pub const WAITERS: u64 = 10_000;
-/// Messages in one send.
+/// Maximum number of messages in one send.
 pub const BATCH: usize = 1_000;
-/// Messages in one receive, and receipts in one ack, nack or renew.
+/// Maximum number of messages in one receive, and of receipts in one ack, nack or renew.
 pub const RECEIVE: usize = 100;
-/// A receive ends with the message that brings its values to this many bytes.
+/// A receive stops after the message that brings the total size of the values to this many bytes.
 pub const RECEIVE_BYTES: usize = 1024 * 1024;
-/// Messages that one entry purges, redrives or lets expire.
+/// Maximum number of messages that one entry purges, redrives or expires.
 pub const SLICE: usize = 1_000;
-/// Headers of a message.
+/// Maximum number of headers of a message.
 pub const HEADERS: usize = 32;
-/// The longest span a queue knows: delays, windows, retention.
+/// The maximum of all durations of a queue: delays, windows and retention.
 pub const SPAN: Millis = Millis(366 * 24 * 3_600_000);
-/// What a receiver that waited was assigned and does not collect in this time is given back.
+/// Messages assigned to a waiting receiver are requeued if it does not collect them within this time.
 pub const COLLECT: Millis = Millis(1_000);
-/// The shortest visibility.
+/// The minimum visibility timeout.
 pub const VISIBILITY: Millis = Millis(1_000);
 
-/// Where a receiver that waits is.
+/// Returns the state of the waiting receiver with this ticket.
 #[must_use]
 pub fn turn(view: View<'_>, queue: &str, ticket: Ticket) -> Turn {
     look::turn(view, queue, ticket)
 }
 
-/// What a queue looks like from outside; `None` if it has no messages, waiters, configuration or count of dropped ones.
+/// Reads a queue's statistics. Returns `None` if it has no messages, waiters, configuration or dropped count.
 #[must_use]
 pub fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
     look::read(view, queue)
 }
 
-/// The configuration in force.
+/// Returns the queue's effective configuration.
 #[must_use]
 pub fn config(view: View<'_>, queue: &str) -> Config {
     let keys = Keys::new(queue);
     progress::whole(view, &keys, look::config(view, &keys, queue))
 }
 
-/// The configuration of a queue that nobody configured.
+/// Returns the configuration that applies if the queue is not configured.
 #[must_use]
 pub fn plain(queue: &str) -> Config {
     look::plain(queue)
 }
 
-/// What to watch for a receiver that waits: it is gone when something is assigned.
+/// Returns the key that a waiting receiver watches. It is deleted when messages are assigned to the receiver.
 #[must_use]
 pub fn watched(queue: &str, ticket: Ticket) -> Key {
     Keys::new(queue).waiter(ticket)
 }
 
-/// Names of queues that have something, as for all families.
+/// Lists up to `limit` names of queues that have keys, start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn list(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
@@ -166,14 +166,14 @@ pub(crate) fn apply(
     }
 }
 
-/// A key that went with its session.
+/// A key that the store deleted because its session ended.
 struct Gone<'g> {
     part: Part,
     key: &'g Key,
     record: &'g Record,
 }
 
-/// Sessions ended and their keys are gone: messages return, receivers leave their lines, the next consumer begins.
+/// Handles ended sessions: removes their receivers, requeues their messages and activates the next consumer.
 pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
     let mut queues: BTreeMap<String, Vec<Gone<'_>>> = BTreeMap::new();
     for (key, record) in gone.iter().map(|gone| (&gone.0, &gone.1)) {
@@ -187,7 +187,7 @@ pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: C
     }
 }
 
-/// An epoch has begun: all that is in flight returns, and has not failed; and generations leap.
+/// Handles a restore: requeues all in-flight messages without counting a failure, and renumbers the generations.
 pub(crate) fn restored(txn: &mut Txn<'_>) {
     let mut queues: BTreeMap<String, Vec<Receipt>> = BTreeMap::new();
     for (key, record) in txn.view().scan(FAMILY, &[]) {
@@ -210,12 +210,12 @@ pub(crate) fn restored(txn: &mut Txn<'_>) {
     }
 }
 
-/// A timer of a queue has run out.
+/// Handles one of a queue's timers.
 pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
     time::due(txn, what);
 }
 
-/// Taking and settling make a queue shorter, or move what is in it.
+/// Receiving and settling only shorten a queue or move its messages, so they work when the store is full.
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
         Operation::Send(_) | Operation::Redrive(..) | Operation::Configure(_, Some(_)) => false,
@@ -235,10 +235,14 @@ pub(crate) fn drains(operation: &Operation) -> bool {
     }
 }
 
-/// `sent`, `removed` (acknowledged, deleted, expired or moved), `ready` (visible again), `delayed`, `received`, `taken`
-/// (from the session that had it: out of time, or removed), `arrived` (of an item for which a session stands);
-/// `waiting`, `left`; `consumer` (the one of a queue with `single_active`), `consumer_left`; `configured`, `unconfigured`;
-/// `filling`, `released`, `broken`, `done` (a generation of a barrier queue).
+/// Describes an event as one of:
+///
+/// - message: `sent`, `removed` (acknowledged, deleted, expired or moved), `ready` (visible again), `delayed`,
+///   `received`, `taken` (from its session, by a timeout or removal), `arrived` (an item attached to a session)
+/// - receiver: `waiting`, `left`
+/// - active consumer of a `single_active` queue: `consumer`, `consumer_left`
+/// - queue: `configured`, `unconfigured`
+/// - generation of a barrier queue: `filling`, `released`, `broken`, `done`
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (name, part) = Keys::of(&event.key)?;
     let record = event.record.as_ref().or(event.previous.as_ref())?;
@@ -249,11 +253,11 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
         (Part::Flight(id), true) if look::is_delivery(record, event.previous.as_deref()) => {
             ("received", Some(id))
         }
-        // Not settled by the session that had it: it ran out of time, or the message was removed.
+        // The session did not settle the message: the delivery timed out, or the message was removed.
         (Part::Flight(id), false) if event.cause == Cause::Broken && record.session.is_some() => {
             ("taken", Some(id))
         }
-        // A session stands for an item of a barrier queue.
+        // An item of a barrier queue that is attached to a session.
         (Part::Ready(place), true) if event.previous.is_none() && record.session.is_some() => {
             ("arrived", Some(place.id))
         }
@@ -271,13 +275,13 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
     Some(Described { family: NAME, op, name, item, session: record.session, token: None })
 }
 
-/// Whether a delivery is of a former life of its queue.
+/// Returns whether a key is a delivery from before its queue was deleted, and awaits cleanup.
 pub(crate) fn is_over(view: View<'_>, key: &Key) -> bool {
     let Some((name, Part::Flight(_))) = Keys::of(key) else { return false };
     Keys::life_of(key) != Keys::of_queue(view, &name).life
 }
 
-/// If `key` is a waiting receiver: the name of its queue.
+/// If `key` is a waiting receiver, returns the name of its queue.
 pub(crate) fn awaited(key: &Key) -> Option<String> {
     Keys::of(key).filter(|(_, part)| *part == Part::Waiter).map(|(name, _)| name)
 }
@@ -286,7 +290,7 @@ pub(crate) fn selection(name: &str) -> Selection {
     Selection::Prefix(Keys::new(name).prefix().as_bytes().to_vec())
 }
 
-/// The name of a queue leaves room for that of its dead letters.
+/// Checks the length of a queue's name, leaving space for the dead-letter suffix.
 fn check_queue(name: &str) -> Result<(), StoreRefusal> {
     let room = if name.ends_with(DEAD) { 0 } else { DEAD.len() };
     bounded("queue", name.len(), 1, NAME_BYTES - room)
@@ -304,5 +308,5 @@ fn encoded(value: impl Encode<()>) -> Value {
 }
 
 fn decoded<'b, T: Decode<'b, ()>>(value: &'b [u8]) -> T {
-    minicbor::decode(value).expect("only a queue writes its keys")
+    minicbor::decode(value).expect("a stored queue value must decode")
 }

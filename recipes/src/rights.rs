@@ -1,6 +1,7 @@
-//! ⑤ What each operation of each recipe needs of the one who asks: one table, exhaustive on purpose.
+//! Defines the permissions that each recipe operation requires. The matches are deliberately exhaustive.
 //!
-//! An answer shows its object, so a change needs `read` beside its verb. Only who sends or publishes is shown no message.
+//! A response reveals the state of its object, so a write requires `read` in addition to its own verb. The exceptions
+//! are sending and publishing, whose responses contain no message.
 
 use coracle_store::access::{Judge, Names, Need, Use, Verb};
 use coracle_store::{Attach, Family, Key, Principal, Refusal as StoreRefusal, SessionId, View};
@@ -12,12 +13,13 @@ use crate::{
     queue, semaphore, service, topic, v2,
 };
 
-/// Only in rules: subscriptions, each by its subject, a slash and its name.
+/// The resource type of subscriptions, which exists only in access rules. A subscription is named `SUBJECT/NAME`.
 pub const SUBSCRIPTIONS: Family = Family(b'r');
 
 type Verdict = Result<(), StoreRefusal>;
 
-/// An object as rules see it. A pattern of topics is all that begin as it does; a path of etcd's version 2 is a directory.
+/// Returns the names that access rules use for an object. A topic pattern covers all topics with its literal prefix,
+/// and an etcd v2 path is treated as a directory.
 #[must_use]
 pub fn object(family: Family, name: &str) -> Names {
     match family {
@@ -28,7 +30,7 @@ pub fn object(family: Family, name: &str) -> Names {
     }
 }
 
-/// The objects whose names begin so.
+/// Returns the names of all objects that start with `prefix`.
 #[must_use]
 pub fn prefixed(family: Family, prefix: &str) -> Names {
     Names::Prefix(Key::new(family, prefix.as_bytes()))
@@ -39,14 +41,14 @@ pub fn subscription(subject: &str, name: &str) -> Names {
     object(SUBSCRIPTIONS, &format!("{subject}/{name}"))
 }
 
-/// What it takes to go on holding a key.
+/// Returns the permission that a session needs to keep holding `key`.
 pub(crate) fn holding(key: &Key) -> Need {
     let Some((name, _)) = names::split(key.name()) else { return Need::everything() };
     let verb = if key.family() == topic::FAMILY { Verb::Read } else { Verb::Write };
     verb.on(object(key.family(), &name))
 }
 
-/// If `key` is a position in a wait queue: the objects that it waits for.
+/// If `key` is a position in a wait queue, returns the objects that it waits for.
 pub(crate) fn awaited(view: View<'_>, key: &Key) -> Option<Vec<Names>> {
     let names = match key.family() {
         lock::FAMILY => Line::<lock::Mode>::awaited(view, key)?,
@@ -59,7 +61,7 @@ pub(crate) fn awaited(view: View<'_>, key: &Key) -> Option<Vec<Names>> {
     Some(names.iter().map(|name| object(key.family(), name)).collect())
 }
 
-/// The same refusal without what its caller may not read.
+/// Removes from a deadlock rejection the locks that the caller may not read. Other rejections are unchanged.
 pub(crate) fn discreet(view: View<'_>, who: &Principal, refusal: StoreRefusal) -> StoreRefusal {
     let StoreRefusal::Program(bytes) = &refusal else { return refusal };
     let Ok(Refusal::Lock(lock::Refusal::WouldDeadlock(mut cycle))) = Refusal::decode(bytes) else {
@@ -98,7 +100,7 @@ pub(crate) fn operation(judge: Judge<'_>, operation: &Operation) -> Verdict {
     }
 }
 
-/// A judge of the objects of one family.
+/// Authorizes operations on the objects of one resource type.
 #[derive(Clone, Copy)]
 struct Within<'a> {
     judge: Judge<'a>,
@@ -171,7 +173,7 @@ impl Within<'_> {
     fn queue(self, operation: &queue::Operation) -> Verdict {
         use queue::Operation as It;
         match operation {
-            // An item that is there by this id moves to the session, and goes with it.
+            // If an item with this ID exists, the send attaches it to this session, and it then ends with the session.
             It::Send(it) if it.attach != Attach::None && it.messages.iter().any(|it| it.item.is_some()) => {
                 self.takes(&it.queue, &it.attach)
             }
@@ -183,7 +185,7 @@ impl Within<'_> {
             It::Collect(name, _) | It::Leave(name, _) => self.may(Verb::Write, name),
             It::Ack(it) | It::Nack(it, _) | It::Renew(it, _) => self.may(Verb::Write, &it.queue),
             It::Remove(name, _) | It::Purge(name, ..) | It::Delete(name) => self.may(Verb::Purge, name),
-            // Where each letter goes is judged when it is found.
+            // Each dead letter's destination is authorized when the redrive reaches that message.
             It::Redrive(name, to, ..) => {
                 self.only(Verb::Read, name)?;
                 to.iter().try_for_each(|to| self.only(Verb::Write, to))?;
@@ -201,7 +203,7 @@ impl Within<'_> {
         }
     }
 
-    /// What a queue will do by itself is done in the name of who configures it.
+    /// A queue's automatic actions are authorized with the permissions of the principal that configures it.
     fn queue_config(self, name: &str, config: &queue::Config) -> Verdict {
         config.dead_letter.iter().try_for_each(|dead| self.may(Verb::Write, dead))?;
         let Some(barrier) = &config.barrier else { return Ok(()) };
@@ -221,7 +223,7 @@ impl Within<'_> {
             It::Configure(name, _) => self.may(Verb::Configure, name),
             It::Delete(name) => self.may(Verb::Purge, name),
             It::Subscribe(name, settings, _) => {
-                // Whoever makes sure of it at each start must not undo what was set.
+                // A client that subscribes at every start must not undo the configured settings.
                 let is_other =
                     topic::subscription(self.judge.view, name).is_some_and(|it| it.settings != *settings);
                 self.subscribed(Verb::Configure, name).or_else(|denied| {
@@ -229,7 +231,7 @@ impl Within<'_> {
                 })?;
                 match &settings.dead_letter {
                     Some(dead) => self.only(Verb::Write, dead),
-                    // That one is named after the subscription, as its maker likes.
+                    // The default dead-letter topic is named after the subscription, and the caller chooses that name.
                     None if topic::is_pattern(&name.subject) => {
                         self.only(Verb::Write, &topic::dead_letter(name))
                     }

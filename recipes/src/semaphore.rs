@@ -1,14 +1,15 @@
-//! Semaphores: so many permits, taken several at once, all or none; one fair line, a token for each holder.
+//! Counting semaphores, with a fair wait queue and a fencing token for each holder. A claim gets all of the permits
+//! that it requests or none.
 //!
-//! The claims are a [`crate::line`]. The head of the line goes first: as long as it does not fit nobody behind it is
-//! granted, so that those who want much do not starve. Beside the claims there is, after the name:
+//! The claims are a [`crate::wait_queue`]. No waiter is granted while the one at the head does not fit, so large
+//! requests do not starve. After the semaphore's name, there is one other key:
 //!
-//! | key | value | |
+//! | Key | Value | Notes |
 //! |---|---|---|
-//! | `s` | the [`Limit`] | as long as somebody holds or waits; for good if it was set by itself |
+//! | `s` | [`Limit`] | Exists while there are claims, or permanently if it was configured explicitly |
 //!
-//! A limit that is lowered takes nothing away from those who hold: nothing is granted until they fit under it. Who waits
-//! for more than it leaves the line, or nobody behind would ever be granted.
+//! Lowering the limit does not revoke permits; nothing is granted until the usage fits under the new limit. A waiter
+//! that wants more than the limit is removed from the queue, because it would block the others forever.
 
 mod operation;
 
@@ -28,24 +29,24 @@ use crate::{Described, bounded, names, row, sweep};
 pub use crate::line::{HOLDERS, WAITERS};
 pub use operation::{Acquire, Claim, Hold, Limit, Operation, Outcome, Permits, Place, Refusal, Turn};
 
-/// What a semaphore looks like from outside.
+/// The result of reading a semaphore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
     pub limit: u64,
     pub free: u64,
-    /// The first [`HOLDERS`].
+    /// The first [`MAX_LISTED_HOLDERS`] holders.
     pub holders: Vec<Hold>,
     pub more_holders: bool,
     pub waiters: Vec<Place>,
-    /// Waiters in all; `waiters` may be cut at the caller's limit.
+    /// The total number of waiters. `waiters` may be truncated at the caller's limit.
     pub waiting: usize,
 }
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "semaphores";
-/// First byte of every key of a semaphore.
+/// The first byte of every semaphore key.
 pub const FAMILY: Family = Family(b'm');
-/// The greatest limit.
+/// The maximum limit of a semaphore.
 pub const PERMITS: u64 = 1_000_000;
 
 const LIMIT: u8 = b's';
@@ -61,7 +62,7 @@ impl Terms for Permits {
 
 type Semaphore = Line<Permits>;
 
-/// The turn of a session's claim. For a waiter it costs the way to the nearer end of the line.
+/// Returns the state of a session's claim. For a waiter, the cost is the distance to the nearer end of the queue.
 #[must_use]
 pub fn poll(view: View<'_>, semaphore: &str, session: SessionId) -> Turn {
     let semaphore = Semaphore::new(semaphore);
@@ -72,19 +73,19 @@ pub fn poll(view: View<'_>, semaphore: &str, session: SessionId) -> Turn {
     }
 }
 
-/// How many permits there are.
+/// Returns the total number of permits, or `None` if the semaphore does not exist.
 #[must_use]
 pub fn limit(view: View<'_>, semaphore: &str) -> Option<u64> {
     limit_of(&Semaphore::new(semaphore), view).map(|limit| limit.limit)
 }
 
-/// What the key of each claim begins with, family byte first.
+/// Returns the prefix of all of a semaphore's keys, including the resource type byte.
 #[must_use]
 pub fn prefix(semaphore: &str) -> Vec<u8> {
     Semaphore::new(semaphore).prefix().to_vec()
 }
 
-/// A semaphore with its first `limit` waiters. The places name no blockers.
+/// Reads a semaphore with its first `limit` waiters. The positions list no blockers.
 #[must_use]
 pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<Shown> {
     let semaphore = Semaphore::new(name);
@@ -102,13 +103,13 @@ pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<Shown> {
     })
 }
 
-/// Names of semaphores that start with `prefix`, after `after`, at most `limit`, in order of their bytes.
+/// Lists up to `limit` names of semaphores that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
 }
 
-/// What a session has of a semaphore: its hold, or its place in the line.
+/// Identifies a session's hold or wait queue position on a semaphore.
 #[must_use]
 pub fn stake(name: &str, session: SessionId) -> Stake {
     Stake::under(session, names::object(FAMILY, name))
@@ -125,7 +126,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
     }
 }
 
-/// Whether the token is a current hold.
+/// Checks that the fencing token belongs to a current hold.
 pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), StoreRefusal> {
     let semaphore = Semaphore::new(name);
     if semaphore.hold_of(view, token).is_some() {
@@ -141,7 +142,7 @@ pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause
         let (semaphore, waiters, units) = semaphores.entry(name).or_insert((semaphore, 0, 0));
         match part {
             Part::Wait => *waiters += 1,
-            // What was broken before is not counted any more.
+            // The permits of a hold that was already broken are no longer counted.
             Part::Hold(token) if semaphore.stands(txn.view(), token) => {
                 *units += decoded::<Hold>(&record.value).terms.0;
             }
@@ -165,13 +166,13 @@ pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
     }
 }
 
-/// Everything but a new claim or limit gives back, or moves what is held.
+/// All operations except acquiring and configuring only release or move permits.
 pub(crate) fn drains(operation: &Operation) -> bool {
     !matches!(operation, Operation::Acquire(_) | Operation::Configure(..))
 }
 
-/// `acquired`, `released`, `broken`, `expired`; `waiting`, `left`, `broken` (it wants more than there are), `expired`;
-/// `limited`.
+/// Describes an event as `acquired`, `released`, `broken` or `expired` for a hold; `waiting`, `left`, `broken` (it
+/// wants more than the limit) or `expired` for a waiter; and `limited` for the semaphore.
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (_, name, part) = Semaphore::of(&event.key)?;
     let (op, token) = match (part, &event.record, event.cause) {
@@ -215,7 +216,7 @@ fn acquire(txn: &mut Txn<'_>, wanted: Acquire) -> Result<Outcome, StoreRefusal> 
         Attach::None | Attach::Keep => return Err(StoreRefusal::Malformed),
     };
     let (semaphore, view) = (Semaphore::new(&name), txn.view());
-    // Asking again is the same claim, also if the limit is another by now.
+    // A repeated request refers to the same claim, even if the limit has changed since.
     match semaphore.claim(view, session) {
         Some(claimed) if claimed.terms().0 != permits => {
             return Err(Refusal::OtherClaim(claimed.terms().0).into());
@@ -292,13 +293,14 @@ fn advance(txn: &mut Txn<'_>, semaphore: &Semaphore) -> Vec<Hold> {
     granted
 }
 
-/// Grant to the head of the line as long as it fits. Forgets the limit if nobody is left and it does not stay.
+/// Grants waiters from the head of the queue while they fit. Deletes an idle semaphore's limit unless it was
+/// configured.
 fn move_up(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Vec<Hold>) {
     let Some(limit) = limit_of(semaphore, txn.view()) else { return };
     let mut counts = semaphore.counts(txn.view());
     let (before, mut left) = (granted.len(), 0);
     while let Some((key, waiter)) = semaphore.first_waiter(txn.view()) {
-        // The first is granted by the entry that makes room, however many semaphores it does that for.
+        // The first waiter is granted by the entry that frees the permits, however many semaphores it affects.
         let done = granted.len() + left;
         if done > before && done >= sweep::step(txn) {
             sweep::go_on(txn, FAMILY, &semaphore.timer(&[line::WAIT]));
@@ -320,8 +322,8 @@ fn move_up(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Vec<Hold>) {
     }
 }
 
-/// Who wants more than there are now leaves the line, wherever it stands: the first step of them; others do when they get
-/// to its head.
+/// Removes one batch of the waiters that want more than `limit`, from anywhere in the queue. Any others are removed
+/// when they reach the head.
 fn turn_away(txn: &mut Txn<'_>, semaphore: &Semaphore, limit: u64) {
     let mut counts = semaphore.counts(txn.view());
     let line = semaphore.waiters(txn.view()).filter(|(_, waiter)| waiter.terms.0 > limit);
@@ -358,7 +360,7 @@ fn withdraw(txn: &mut Txn<'_>, claim: &Claim) -> Outcome {
     let mut counts = semaphore.counts(txn.view());
     semaphore.leave(txn, &mut counts, &key);
     semaphore.set_counts(txn, counts);
-    // Those behind one that wanted much may fit.
+    // The waiters behind a large request may fit now.
     Outcome::Freed(Vec::new(), advance(txn, &semaphore))
 }
 

@@ -1,21 +1,20 @@
-//! Services: who can be called, where, and how well it does; and whom to call next.
+//! Service discovery: registers instances with their addresses and health, and picks instances to call.
 //!
-//! A service is its instances and, if somebody wanted other than the defaults, its settings. Without either it leaves no
-//! key behind.
+//! A service consists of its instances and optional settings. It has no keys if it has neither.
 //!
-//! | key, after the name | value | |
+//! | Key after the name | Value | Notes |
 //! |---|---|---|
-//! | `i` id | the [`Instance`] | what is known of it; attached to no session, so that it outlives its own |
-//! | `v` id | nothing | its liveness, attached to the session that keeps it alive; none if it is permanent |
-//! | `e` id | error reports | only while some are held against it |
-//! | `p` | the [`Settings`] | only if they were set |
-//! | `c` | the [`Census`] | counts, so that no change has to look at the other instances |
+//! | `i` ID | [`Instance`] | Not attached to a session, so that the record outlives the instance's session |
+//! | `v` ID | empty | The liveness key, attached to the instance's session. A permanent instance has none |
+//! | `e` ID | error reports | Only while the instance has some |
+//! | `p` | [`Settings`] | Only if they were set |
+//! | `c` | [`InstanceCounts`] | Running totals, so that no change has to scan the other instances |
 //!
-//! The end of a session takes the liveness keys; `released` then turns their instances critical at once and sets the
-//! timer that removes them. Instances are told apart in time by their *generation*, the revision of the registration: a
-//! late renewal, drain or delete that names an older one is refused.
+//! When a session ends, the store deletes its liveness keys. `on_sessions_ended` then marks those instances as critical
+//! and sets the timer that removes them. An instance's *generation* is the revision of its registration. A late
+//! renewal, drain or deregistration that names an older generation is rejected.
 //!
-//! Choosing among the instances ([`Pool`]) is a pure function, too, but no part of the log: every node does it for itself.
+//! Picking instances ([`Pool`]) is also a pure function, but it is not logged: each node does it locally.
 
 mod change;
 mod fair;
@@ -43,19 +42,19 @@ pub use rows::{Census, Row};
 use crate::{Described, names};
 use rows::Rows;
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "services";
-/// First byte of every key of a service.
+/// The first byte of every service key.
 pub const FAMILY: Family = Family(b'd');
-/// Instances of one service.
+/// Maximum number of instances of one service.
 pub const INSTANCES: u64 = 20_000;
-/// Largest weight, and thousandths in one.
+/// The maximum weight, and the denominator of values that are given in thousandths.
 pub const SCALE: u16 = 1_000;
-/// Longest span of the settings and of a drain, in milliseconds.
+/// The maximum of the durations in the settings and of a drain deadline, in milliseconds.
 pub const SPAN_MS: u64 = 86_400_000;
 
 impl Default for Settings {
-    /// No protection; 60 s until a dead instance goes; no slow start; ejected for 30 s after two errors.
+    /// No protection threshold and no slow start. A lost instance is removed after 60 s. Two errors eject for 30 s.
     fn default() -> Self {
         Self {
             protect: 0,
@@ -67,44 +66,43 @@ impl Default for Settings {
     }
 }
 
-/// One instance.
+/// Returns one instance.
 #[must_use]
 pub fn instance(view: View<'_>, service: &str, id: &str) -> Option<Instance> {
     Rows::new(service).instance(view, id)
 }
 
-/// What all keys of a service begin with, family byte first.
+/// Returns the prefix of all of a service's keys, including the resource type byte.
 #[must_use]
 pub fn prefix(service: &str) -> Vec<u8> {
     Rows::new(service).prefix().to_vec()
 }
 
-/// The key of one instance, to watch it alone.
+/// Returns the key of one instance, for watching only that instance.
 #[must_use]
 pub fn key(service: &str, id: &str) -> Key {
     Rows::new(service).instance_key(id)
 }
 
-/// An instance, for as long as it lives with this session.
+/// Identifies a registration that lasts as long as the instance is attached to `session`.
 #[must_use]
 pub fn stake(service: &str, id: &str, session: SessionId) -> Stake {
     Stake::key(Some(session), Rows::new(service).liveness_key(id))
 }
 
-/// Ids of the instances of a service, after `after`, at most `limit`, in order of their bytes.
+/// Lists up to `limit` IDs of a service's instances that sort after `after`, in byte order.
 #[must_use]
 pub fn ids(view: View<'_>, service: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     instances(view, service, after).take(limit).map(|row| row.id()).collect()
 }
 
-/// Whether error reports are held against an instance.
+/// Returns whether error reports are recorded for an instance.
 #[must_use]
 pub fn is_reported(view: View<'_>, service: &str, id: &str) -> bool {
     Rows::new(service).strikes(view, id).is_some()
 }
 
-/// The instances of a service in the order of their ids, from behind `after` on. They are handed out as they are stored:
-/// [`Row::read`] reads one.
+/// Returns a service's instances after `after`, sorted by ID. They are not decoded until [`StoredInstance::read`].
 pub fn instances<'a>(
     view: View<'a>,
     service: &str,
@@ -113,7 +111,7 @@ pub fn instances<'a>(
     Rows::new(service).instances(view, after)
 }
 
-/// What an event of a service says of one instance: its id, what it was, what it is.
+/// If an event changes an instance, returns its ID and its records before and after the event.
 #[must_use]
 pub fn told(event: &Event) -> Option<(String, Option<Instance>, Option<Instance>)> {
     let Some((_, rows::Part::Instance(id))) = rows::of(&event.key) else { return None };
@@ -121,32 +119,32 @@ pub fn told(event: &Event) -> Option<(String, Option<Instance>, Option<Instance>
     Some((id, event.previous.as_ref().map(read), event.record.as_ref().map(read)))
 }
 
-/// Whether an event changes the settings of a service.
+/// Returns whether an event changes the settings of a service.
 #[must_use]
 pub fn configures(event: &Event) -> bool {
     matches!(rows::of(&event.key), Some((_, rows::Part::Settings)))
 }
 
-/// Counts of a service; all zero if it has no instances.
+/// Returns a service's instance counts. They are all zero if it has no instances.
 #[must_use]
 pub fn read(view: View<'_>, service: &str) -> Census {
     Rows::new(service).census(view)
 }
 
-/// How many instances stay until they are deregistered.
+/// Returns the number of permanent instances, which have no session and stay until they are deregistered.
 #[must_use]
 pub fn permanent(view: View<'_>, service: &str) -> u64 {
     Rows::new(service).permanent(view)
 }
 
-/// The settings that were made for a service, if any were.
+/// Returns the service's settings, if any were set.
 #[must_use]
 pub fn settings(view: View<'_>, service: &str) -> Option<Settings> {
     Rows::new(service).settings(view)
 }
 
-/// Names of services that start with `prefix`, after `after`, at most `limit`, in order of their bytes. Costs one look-up
-/// a name, however many instances they have.
+/// Lists up to `limit` names of services that start with `prefix` and sort after `after`, in byte order. Costs one
+/// lookup per name, regardless of the number of instances.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     names::list(view, FAMILY, prefix, after, limit)
@@ -164,7 +162,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
     }
 }
 
-/// Sessions ended, and with them the liveness of their instances.
+/// Handles the instances whose liveness keys were deleted because their sessions ended.
 pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
     for (key, _) in gone {
         if let Some((service, rows::Part::Liveness(id))) = rows::of(key) {
@@ -173,12 +171,12 @@ pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: C
     }
 }
 
-/// The time of an instance is over: to be removed, or to be no longer ejected.
+/// Handles an instance's timer, which either removes it or ends its ejection.
 pub(crate) fn due(txn: &mut Txn<'_>, timer: &[u8]) {
     change::due(txn, timer);
 }
 
-/// What an instance says of itself is told at quota, too.
+/// An instance can renew, drain and deregister even when the store is full.
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
         Operation::Register(_) | Operation::Report(..) | Operation::Configure(..) => false,
@@ -186,8 +184,12 @@ pub(crate) fn drains(operation: &Operation) -> bool {
     }
 }
 
-/// `registered`, `updated`, `draining`, `ejected`, `restored`, `lost`, `expired` (removed because it was lost),
-/// `deregistered`; of its liveness `attached` and `detached`; of the service `configured` and `reset`.
+/// Describes an event as one of:
+///
+/// - instance: `registered`, `updated`, `draining`, `ejected`, `restored`, `lost`, `expired` (removed because it was
+///   lost), `deregistered`
+/// - liveness key: `attached`, `detached`
+/// - service: `configured`, `reset`
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (name, part) = rows::of(&event.key)?;
     let described = |op, item, session, token| Described { family: NAME, op, name, item, session, token };
@@ -211,7 +213,7 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
     }
 }
 
-/// One word for what happened to an instance.
+/// Returns the event name for a change to an instance.
 fn happened(cause: Cause, previous: Option<&Instance>, current: Option<&Instance>) -> &'static str {
     match (previous, current) {
         (Some(previous), Some(current)) if previous.generation == current.generation => {

@@ -1,10 +1,10 @@
-//! Whether anything is stored under a name, byte for byte. Families are named as in the URL.
+//! Checks whether anything is stored under an exact name. Resource types are named as in API paths.
 
 use coracle_store::{Family, Key, Selection, View};
 
 use crate::{barrier, declared, group, latch, names, selection, service, topic};
 
-/// An object; for a pattern also a topic that begins as it does.
+/// Returns whether an object exists. A topic pattern also counts if a topic starts with its literal prefix.
 #[must_use]
 pub fn object(view: View<'_>, family: &str, name: &str) -> bool {
     let stem = name.find(['*', '>']).filter(|_| family == topic::NAME).map(|end| &name[..end]);
@@ -13,13 +13,13 @@ pub fn object(view: View<'_>, family: &str, name: &str) -> bool {
         || stem.filter(is_all_but_wildcards).is_some_and(|stem| prefix(view, family, stem))
 }
 
-/// An object whose name begins so.
+/// Returns whether any object's name starts with `prefix`.
 #[must_use]
 pub fn prefix(view: View<'_>, family: &str, prefix: &str) -> bool {
     begins(view, family, &names::open(prefix))
 }
 
-/// An instance, member, party or subscription of an object.
+/// Returns whether an object has an instance, member, party or subscription with this ID.
 #[must_use]
 pub fn part(view: View<'_>, family: &str, (object, id): (&str, &str)) -> bool {
     let has = |key: Key| view.get(&key).is_some();

@@ -1,7 +1,8 @@
-//! What is too much for one entry: it does a step of it, or only marks what is over, and the entries after it go on.
+//! Spreads work that is too large for one log entry over several entries.
 //!
-//! Whoever reads sees the result of a mark at once. What is left to do is a [`timer`] that is due now: so the next entry
-//! follows as soon as this one is applied, and others get their turn in between.
+//! The first entry does one batch of the work, or only marks keys as deleted. Readers see the effect of such a marker
+//! immediately. The remaining work is scheduled as a [`timer`] that is already due, so the next batch follows as soon
+//! as this entry is applied, and other requests can run in between.
 
 use coracle_store::{Cause, Family, Key, Level, Refusal as StoreRefusal, Revision, Txn, View};
 use minicbor::{Decode, Encode};
@@ -9,23 +10,23 @@ use minicbor::{Decode, Encode};
 use crate::line::Line;
 use crate::{barrier, lock, names, queue, semaphore, timer, topic};
 
-/// Grants, or keys that are cleared away, of one entry: some milliseconds.
+/// The number of grants or key deletions in one entry. A batch takes a few milliseconds.
 const STEP: usize = 500;
-/// What a timer says that clears away; no object has a part like it.
+/// The tag of a cleanup timer. No object uses this byte as a key tag.
 const SWEEP: u8 = b'~';
 
-/// How many an entry does at most. At level 1 that was all there were.
+/// Returns the maximum number of items that one entry processes. At feature level 1 there is no limit.
 pub(crate) fn step(txn: &Txn<'_>) -> usize {
     if txn.level() < Level::TWO { usize::MAX } else { STEP }
 }
 
-/// Have the recipe's `due` called with `what` in the next entry.
+/// Schedules a call of the recipe's `on_timer` with the payload `what` in the next entry.
 pub(crate) fn go_on(txn: &mut Txn<'_>, recipe: Family, what: &[u8]) {
     timer::set(txn, txn.now(), recipe, what);
 }
 
-/// Delete all keys of a part of an object. False: they are too many, and entries to come do it. Until then whoever reads
-/// leaves out what was not written since.
+/// Deletes all keys of an object that have the tag `part`. Returns false if there are too many, in which case later
+/// entries delete them. Until then, readers must skip those keys that were not written after this entry.
 pub(crate) fn clear(txn: &mut Txn<'_>, object: &Key, part: u8, cause: Cause) -> bool {
     let most = step(txn);
     let all = txn.view().under(object.within(&[&[part]]));
@@ -42,7 +43,7 @@ pub(crate) fn clear(txn: &mut Txn<'_>, object: &Key, part: u8, cause: Cause) -> 
     true
 }
 
-/// Clear away a step more, if that is what a timer says.
+/// Deletes the next batch of keys if `what` is the payload of a cleanup timer. Returns whether it was.
 pub(crate) fn due(txn: &mut Txn<'_>, recipe: Family, what: &[u8]) -> bool {
     let Some((_, [SWEEP, broken, part, rest @ ..])) = names::split(what) else { return false };
     let Some((upto, from)) = rest.split_first_chunk() else { return false };
@@ -66,7 +67,7 @@ pub(crate) fn due(txn: &mut Txn<'_>, recipe: Family, what: &[u8]) -> bool {
     true
 }
 
-/// Whether a key is still written that an entry has ended together with thousands of others: to be taken for gone.
+/// Returns whether a key was deleted in bulk and still awaits cleanup. Readers must treat such a key as absent.
 #[must_use]
 pub fn is_over(view: View<'_>, key: &Key) -> bool {
     match key.family() {
@@ -79,7 +80,7 @@ pub fn is_over(view: View<'_>, key: &Key) -> bool {
     }
 }
 
-/// Objects whose names start with a prefix, behind one of them.
+/// Selects the objects whose names start with `prefix` and sort after `after`.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Named {
     #[n(0)]
@@ -88,18 +89,18 @@ pub struct Named {
     pub after: Option<Box<str>>,
 }
 
-/// How many objects were forgotten.
+/// The result of deleting one batch of objects by prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Forgotten {
     #[n(0)]
     pub count: u64,
-    /// There may be more behind this name.
+    /// If set, more objects may follow this name.
     #[n(1)]
     pub last: Option<Box<str>>,
 }
 
-/// Forget objects by their names, as many as an entry does. `forget` answers how many keys one had, and `None` if there is
-/// none by that name.
+/// Deletes one batch of the selected objects. `forget` deletes one object and returns how many keys it had, or `None`
+/// if no object has that name.
 pub(crate) fn forget_named(
     txn: &mut Txn<'_>,
     family: Family,
@@ -107,7 +108,7 @@ pub(crate) fn forget_named(
     mut forget: impl FnMut(&mut Txn<'_>, &str) -> Option<usize>,
 ) -> Result<Forgotten, StoreRefusal> {
     if txn.level() < Level::TWO {
-        // Nodes that know no other level cannot read it.
+        // Nodes that support only feature level 1 cannot decode this operation.
         return Err(StoreRefusal::Malformed);
     }
     let next = names::list(txn.view(), family, &named.prefix, named.after.as_deref(), STEP);

@@ -1,51 +1,52 @@
-//! Timers: what a recipe wants to be told when log time has passed a moment.
+//! Replicated timers, which call a recipe when log time reaches a deadline.
 //!
-//! A timer is a key in a family of its own: the moment (8 bytes, big endian), the family byte of its recipe, and bytes
-//! of that recipe. So the next one to run out is the first key, and timers are in checkpoints and snapshots like all
-//! state. They run out in entries of their own, a slice an entry, in this order on every node. A recipe checks what a
-//! timer says against its own state, and clears the timers of what it removes.
+//! A timer is a key under its own resource type: the deadline (8 bytes, big endian), the recipe's resource type byte,
+//! and a payload that the recipe defines. The next timer to fire is therefore the first key, and timers are included in
+//! checkpoints and snapshots like all other state. Timers fire in dedicated log entries, one batch per entry, in key
+//! order on every node. A recipe must check a fired timer against its own state, and must clear the timers of anything
+//! that it removes.
 
 use coracle_store::{Cause, ContentType, Family, Key, Level, Timestamp, Txn, Value, View};
 
-/// First byte of every timer's key.
+/// The first byte of every timer's key.
 pub(crate) const FAMILY: Family = Family(b't');
-/// Timers that run out in one entry.
+/// Maximum number of timers that fire in one entry.
 pub(crate) const SLICE: usize = 256;
-/// An entry that has cost so much begins with nothing more: the next one goes on. A few milliseconds.
+/// Once an entry's cost reaches this value (a few milliseconds), it leaves further work to the next entry.
 const ENOUGH: usize = 2_000;
 
-/// Whether the rest is for the next entry, where there is much to do.
+/// Returns whether this entry has used its cost budget, so that remaining work must go to the next entry.
 pub(crate) fn is_enough(txn: &Txn<'_>) -> bool {
     txn.level() >= Level::TWO && txn.cost() >= ENOUGH
 }
 
-/// Have the recipe's `due` called with `what` once log time is `at` or later. The same twice is one timer.
+/// Sets a timer that calls the recipe's `on_timer` with `what` once log time reaches `at`. Setting an identical timer
+/// twice creates only one.
 pub(crate) fn set(txn: &mut Txn<'_>, at: Timestamp, recipe: Family, what: &[u8]) {
     txn.put(key(at, recipe, what), Value::from(&[][..]), ContentType::Binary, None);
 }
 
-/// Take a timer back; one that has run out or never was is fine.
+/// Cancels a timer. Does nothing if it has already fired or was never set.
 pub(crate) fn clear(txn: &mut Txn<'_>, at: Timestamp, recipe: Family, what: &[u8]) {
     txn.delete(&key(at, recipe, what), Cause::Command);
 }
 
-/// The same for something of an object, which is named by what its keys begin with: what is said is the object's name,
-/// `kind`, and `of`.
+/// Like [`set`], for the object with the key prefix `object`. The payload is the object's name, `kind` and `of`.
 pub(crate) fn set_of(txn: &mut Txn<'_>, at: Timestamp, object: &Key, kind: u8, of: &[u8]) {
     txn.put(key_of(at, object, kind, of), Value::from(&[][..]), ContentType::Binary, None);
 }
 
-/// Take such a timer back; one that has run out or never was is fine.
+/// Cancels a timer that [`set_for_object`] set. Does nothing if it has already fired or was never set.
 pub(crate) fn clear_of(txn: &mut Txn<'_>, at: Timestamp, object: &Key, kind: u8, of: &[u8]) {
     txn.delete(&key_of(at, object, kind, of), Cause::Command);
 }
 
-/// When the next timer runs out.
+/// Returns the deadline of the next timer.
 pub(crate) fn next(view: View<'_>) -> Option<Timestamp> {
     view.front(Key::new(FAMILY, &[])).next().map(|(key, _)| moment(key))
 }
 
-/// Remove the first timer that has run out: whose it is, and what it says.
+/// Removes the first timer if it is due, and returns its recipe's resource type and its payload.
 pub(crate) fn pop(txn: &mut Txn<'_>) -> Option<(Family, Vec<u8>)> {
     let (key, _) = txn.view().front(Key::new(FAMILY, &[])).next()?;
     if moment(key) > txn.now() {
@@ -58,14 +59,14 @@ pub(crate) fn pop(txn: &mut Txn<'_>) -> Option<(Family, Vec<u8>)> {
 }
 
 fn moment(key: &Key) -> Timestamp {
-    Timestamp(u64::from_be_bytes(*key.name().first_chunk().expect("only this module writes timers")))
+    Timestamp(u64::from_be_bytes(*key.name().first_chunk().expect("a timer key starts with its deadline")))
 }
 
 fn key(at: Timestamp, recipe: Family, what: &[u8]) -> Key {
     Key::new(FAMILY, &[&at.0.to_be_bytes()[..], &[recipe.0], what].concat())
 }
 
-/// The first byte of an object's keys is the family of its recipe.
+/// The object's prefix already starts with the recipe's resource type byte.
 fn key_of(at: Timestamp, object: &Key, kind: u8, of: &[u8]) -> Key {
     Key::new(FAMILY, &at.0.to_be_bytes()).within(&[object.as_bytes(), &[kind], of])
 }

@@ -1,24 +1,27 @@
-//! Topics: logs of messages under dot-separated subjects, with retention, patterns and durable subscriptions.
+//! Publish/subscribe topics: message logs with dot-separated names, retention, patterns and durable subscriptions.
 //!
-//! A topic exists while it keeps a message or has settings of its own. Every message is one key:
+//! A topic exists while it retains a message or has its own settings. Each message is one key.
 //!
-//! | key, after the name | value | |
+//! | Key after the name | Value | Notes |
 //! |---|---|---|
-//! | `m` seq | the [`Message`] | in the order of the topic; seqs are dense within an epoch, and never given twice |
-//! | `k` message key, seq | | only for messages with a key |
-//! | `s` | the [`Log`] | last seq, count, bytes, floor |
-//! | `c` | the [`Retention`] | only if it was set |
-//! | `n` | a number | of subscriptions |
-//! | `u` … | | durable subscriptions, under a topic's name or a pattern: see [`subscriber`] |
+//! | `m` seq | [`Message`] | In topic order. Sequence numbers are dense within an epoch, and never reused |
+//! | `k` message key, seq | empty | An index of the messages that have a key |
+//! | `s` | [`TopicState`] | Last seq, count, bytes and floor |
+//! | `c` | [`Retention`] | Only if it was set |
+//! | `n` | a number | The number of subscriptions |
+//! | `u` … | | The durable subscriptions of a topic or pattern. See [`subscription_keys`] |
 //!
-//! and, under the empty name, what orders the whole family: `r` revision, number → which messages of which topic one
-//! publish added (so that patterns are read in one order over all topics, at the cost of one key a publish, not one a
-//! message), `l` what retention took, and `g` what topics are gone (so that a loss is never silent, and a seq never used
-//! twice: see [`losses`]). `f` and `h` are of level 1 of the log, and `h` goes on for what is not remembered.
+//! Keys that span all topics are stored under the empty name:
 //!
-//! Readers follow keys, not the history: what a topic keeps is delivered whatever has been compacted. Messages that
-//! retention takes are told of as a gap; messages that a newer value of their key supersedes, or whose own ttl is
-//! over, are not missed by anybody.
+//! - `r` revision, number: the topic and the messages of one publish. This gives patterns one order over all topics, at
+//!   the cost of one key per publish rather than one per message.
+//! - `l` and `g`: the loss counters and the tombstones of deleted topics. They ensure that a loss is always reported
+//!   and a seq is never reused. See [`losses`].
+//! - `f` and `h`: from feature level 1. `h` is still used for deleted topics that have no tombstone.
+//!
+//! Readers follow keys, not the store's history, so compaction does not affect what a topic delivers. Messages that
+//! retention removes are reported as a gap. Messages that are superseded by a newer one with the same key, or whose own
+//! TTL ends, are not.
 
 mod burial;
 mod delivery;
@@ -65,21 +68,21 @@ pub use subscription::{
     wake,
 };
 
-/// As in the URL.
+/// The name of the resource type in API paths.
 pub const NAME: &str = "topics";
-/// First byte of every key of topics.
+/// The first byte of every topic key.
 pub const FAMILY: Family = Family(b'p');
-/// Messages of one publish.
+/// Maximum number of messages in one publish.
 pub const BATCH: usize = 1_000;
-/// Bodies, keys and headers of one publish.
+/// Maximum total size of the bodies and headers of one publish, in bytes.
 pub const BATCH_BYTES: usize = 1024 * 1024;
-/// Messages that one entry of a delete takes.
+/// Maximum number of messages that one entry of a topic deletion removes.
 const DELETE_SLICE: u64 = 1_024;
-/// Subscriptions that one entry of a delete takes.
+/// Maximum number of subscriptions that one entry of a topic deletion removes.
 const UNSUBSCRIBE_SLICE: usize = 8;
 
 impl Draft {
-    /// What the message will count.
+    /// Returns the size that the message will count towards `max_bytes`.
     pub(crate) fn size(&self) -> u64 {
         size(&self.body, self.key.as_deref(), &self.headers)
     }
@@ -117,13 +120,13 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
     }
 }
 
-/// What sessions had received comes back.
+/// Requeues the unsettled deliveries of ended sessions.
 pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
     let deliveries = gone.iter().filter_map(|(key, record)| of_subscription(key, record));
     delivery::released(txn, &deliveries.collect::<Vec<_>>(), cause);
 }
 
-/// An epoch has begun: what was received without a session comes back as if that had been closed.
+/// Handles a restore: requeues the remaining in-flight deliveries as if their sessions had been closed.
 pub(crate) fn restored(txn: &mut Txn<'_>) {
     let all = txn.view().scan(FAMILY, &[]).filter_map(|(key, record)| of_subscription(key, record));
     let is_out = |(_, part, key, record): &(Name, Part, Key, Arc<Record>)| {
@@ -159,7 +162,8 @@ pub(crate) fn drains(operation: &Operation) -> bool {
     }
 }
 
-/// `published`, `dropped`; `configured`, `reset`; `subscribed`, `unsubscribed`; `delivered`, `returned`.
+/// Describes an event as `published` or `dropped` for a message; `configured` or `reset` for a topic; `subscribed` or
+/// `unsubscribed` for a subscription; and `delivered` or `returned` for a delivery.
 pub(crate) fn describe(event: &Event) -> Option<Described> {
     let (name, rest) = names::split(event.key.name())?;
     let (&part, rest) = rest.split_first().filter(|_| !name.is_empty())?;
@@ -187,7 +191,8 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
     Some(Described { family: NAME, op, name, item, session, token: None })
 }
 
-/// Whether a delivery's subscription has gone, or begun again without it.
+/// Returns whether a key is a delivery that awaits cleanup, because its subscription was deleted or has a new
+/// incarnation.
 pub(crate) fn is_over(view: View<'_>, key: &Key) -> bool {
     let Some((subject, [subscriber::SUBSCRIPTION, rest @ ..])) = names::split(key.name()) else {
         return false;
@@ -222,14 +227,14 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRefusal>
     let (first, last) = (log.last_seq + 1 - count, log.last_seq);
     retention::enforce(txn, &topic, &mut log, &retention, &came)?;
     if log.bytes > before {
-        // All of it is counted already, and what made room for it as well.
+        // The new messages, and any that retention removed for them, are already counted in the quota.
         txn.make_room(1)?;
     }
     topic.settle(txn, log);
     Ok(Outcome::Published(first, last))
 }
 
-/// Only if nobody has published since. 0 is also right for a topic that nobody has published to since it is there.
+/// Checks `expect_last_seq`. 0 also matches a topic that has had no publish since it was created.
 fn check_last_seq(txn: &Txn<'_>, topic: &Topic<'_>, log: &Log, expected: u64) -> Result<(), StoreRefusal> {
     let actual = if txn.level() >= Level::TWO {
         log.last_seq

@@ -1,8 +1,9 @@
-//! The keys of etcd's v2 API: a tree of directories and values, each of which may run out.
+//! The storage behind etcd's v2 API: a tree of directories and values, each of which can have a TTL.
 //!
-//! Changes are numbered by an *index* of their own, not by revisions: whoever waits goes on at the index behind the last
-//! one it was told, so no two may share one, and one entry lets hundreds run out. The first byte behind the family says
-//! what a key is: a node of the [`tree`], one of the last events or the head that counts them ([`past`]).
+//! Changes are numbered by their own *index* rather than by revision. A watcher resumes at the index after the last one
+//! that it saw, so no two changes may share an index, and a single log entry can expire hundreds of nodes. The byte
+//! after the resource type identifies the kind of key: a node of the [`tree`], a recent event, or the head record that
+//! counts the events ([`history`]).
 
 mod change;
 mod operation;
@@ -21,36 +22,36 @@ pub use operation::{
 pub use past::{Counts, EVENT_BYTES, EVENTS, Interest, counts, index};
 pub use tree::{DEPTH, PATH_BYTES, Path, Tree, beneath, find};
 
-/// As in `/v1/events?family=`.
+/// The name of the resource type in `/v1/events?family=`.
 pub const NAME: &str = "v2";
-/// First byte of every key of the family.
+/// The first byte of every etcd v2 key.
 pub const FAMILY: Family = Family(b'v');
 
 pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
     if txn.level() < Level::FIVE {
-        // Nodes that know no other level cannot read it.
+        // Nodes that do not support feature level 5 cannot decode this operation.
         return Err(StoreRefusal::Malformed);
     }
     let may_grow = !drains(&operation);
     let event = change::make(txn, operation)?;
     if may_grow {
-        // How much it has grown is known only now that old events have made room.
+        // The net growth is only known now, after old events have been evicted.
         txn.make_room(1)?;
     }
     Ok(event)
 }
 
-/// No node belongs to a session.
+/// Does nothing, because v2 nodes are not attached to sessions.
 pub(crate) fn released(_: &mut Txn<'_>, _: &[&(Key, Arc<Record>)], _: Cause) {}
 
 pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
-    match minicbor::decode(what).expect("only this recipe sets its timers") {
+    match minicbor::decode(what).expect("an etcd v2 timer must decode") {
         tree::Timer::Expiry(path) => change::expire(txn, path),
         tree::Timer::Sweep(sweep) => tree::sweep(txn, sweep),
     }
 }
 
-/// A refresh keeps what is there, as the renewal of a session does.
+/// Deletions work when the store is full. So does a refresh, which like a session renewal only keeps existing data.
 pub(crate) fn drains(operation: &Operation) -> bool {
     match &operation.verb {
         Verb::Delete(_) | Verb::CompareAndDelete(_) => true,
@@ -59,7 +60,8 @@ pub(crate) fn drains(operation: &Operation) -> bool {
     }
 }
 
-/// etcd's actions, once for each index: not for the directories made on the way, nor for what goes with one.
+/// Describes an event by etcd's action name, once per index. Implicitly created parent directories and the contents of
+/// a deleted directory have no events of their own.
 pub(crate) fn describe(event: &coracle_store::Event) -> Option<Described> {
     let gist = past::gist(event)?;
     let (op, name) = (gist.action.word(), gist.path.to_owned());

@@ -1,4 +1,4 @@
-//! Claims in a line: locks, semaphores, elections.
+//! Measures the recipes that have a wait queue: locks, semaphores and elections.
 
 use coracle_recipes::{Operation, election, lock, semaphore};
 use coracle_store::{Attach, ContentType, SessionId, Value, View};
@@ -7,16 +7,16 @@ use crate::kept::somewhere;
 use crate::meter::Meter;
 use crate::stage::Stage;
 
-/// Waiters of one line; a line may have 10 000, and some are to come.
+/// The number of waiters in one wait queue. The limit is 10,000, and the measurements add some.
 pub const IN_LINE: usize = 9_000;
-/// So often each operation is done: each takes somebody out of a line.
+/// How often each operation runs. Each run removes a waiter from the queue.
 const FEW: usize = 100;
 
-/// The same, in the words of each recipe.
+/// The equivalent operations of each recipe.
 #[derive(Clone, Copy)]
 struct Words {
     claim: fn(&str, u64, bool) -> Operation,
-    /// Whether one holds or waits.
+    /// Gives up a claim, whether it holds or waits.
     give_up: fn(&str, u64) -> Operation,
     place: fn(View<'_>, &str, u64) -> Option<u64>,
     first: fn(View<'_>, &str, usize) -> usize,
@@ -128,12 +128,12 @@ fn named(line: usize) -> String {
     format!("line-{line:04}")
 }
 
-/// A session in no line yet.
+/// Returns a session that is not in any wait queue yet.
 fn extra(number: usize) -> u64 {
     1_000_000_000 + number as u64
 }
 
-/// One line of [`IN_LINE`] waiters is worked on, beside others that together have the rest.
+/// Measures one wait queue of [`WAITERS_PER_QUEUE`] waiters. The remaining waiters are in other queues.
 fn line(words: Words, count: usize, meter: &mut Meter) -> Stage {
     let mut stage = Stage::new();
     let length = count.min(IN_LINE);
@@ -184,7 +184,7 @@ fn line(words: Words, count: usize, meter: &mut Meter) -> Stage {
     stage
 }
 
-/// A hundred by a session.
+/// Measures with many held locks, a hundred per session.
 pub fn held(count: usize, meter: &mut Meter) {
     let mut stage = Stage::new();
     let name = |number: usize| format!("lock-{number:07}");

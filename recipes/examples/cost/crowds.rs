@@ -1,4 +1,4 @@
-//! Thousands who are concerned by one entry: it does a step, the next ones go on.
+//! Measures entries that affect thousands of clients. The entry does one batch, and later entries continue.
 
 use coracle_recipes::{Operation, barrier, lock};
 use coracle_store::{Action, Attach, SessionId};
@@ -51,7 +51,7 @@ pub fn crowds(count: usize, meter: &mut Meter) {
     go_on(&mut stage, meter, "clear away who passed");
 }
 
-/// One entry of those that follow, and then the others.
+/// Measures one continuation entry, and then applies the remaining ones.
 fn go_on(stage: &mut Stage, meter: &mut Meter, what: &'static str) {
     meter.of(what, 1, |_| drop(stage.act(Action::Advance))).grows(GROWS);
     stage.go_on();

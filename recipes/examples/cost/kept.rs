@@ -1,4 +1,4 @@
-//! What is just kept: keys, sessions with what hangs on them, counters, fences.
+//! Measures plain stored data: keys, sessions with attached keys, counters and fences.
 
 use coracle_recipes::{Operation, counter, fence};
 use coracle_store::command::{Delete, OpenSession, Precondition, UpdateSession};
@@ -15,7 +15,7 @@ pub fn key(number: usize) -> Key {
     Key::new(Family::KV, format!("dir/{number:09}").as_bytes())
 }
 
-/// Somewhere among so many, each time elsewhere.
+/// Returns an index below `among` that differs from one `number` to the next.
 pub fn somewhere(number: usize, among: usize) -> usize {
     number * 7_919 % among
 }

@@ -1,8 +1,8 @@
-//! What each operation costs beside 10³ … 10⁶ others that it does not touch:
-//! `cargo run --release -p coracle-recipes --example cost [CURVE…]` prints them all.
+//! Measures the cost of each operation in the presence of 10³ to 10⁶ objects that it does not touch. To print the
+//! results, run `cargo run --release -p coracle-recipes --example cost [CURVE…]`.
 //!
-//! Two costs: processor time, for people, and steps (rows that were looked at or written), which are the same on every
-//! machine. The steps are tested below: they may not differ between a hundred and ten thousand others.
+//! There are two costs: CPU time, and steps (rows read or written), which are the same on every machine. The test below
+//! checks that the steps do not differ between 100 and 10,000 other objects.
 
 #![allow(
     clippy::disallowed_types,
@@ -24,13 +24,13 @@ mod topics;
 
 use meter::{Figure, Meter};
 
-/// One thing there may be many of.
+/// A set of measurements over a growing number of objects of one kind.
 struct Curve {
-    /// Whose operations.
+    /// The recipe or component whose operations are measured.
     of: &'static str,
-    /// What there is more and more of.
+    /// The kind of object whose number grows.
     beside: &'static str,
-    /// As many as are tried.
+    /// The largest number of objects to measure with.
     most: usize,
     at: fn(usize, &mut Meter),
 }
@@ -61,9 +61,9 @@ const CURVES: &[Curve] = &[
     curve("fences", "fences", 1_000_000, kept::fences),
 ];
 
-/// The columns of the table.
+/// The numbers of objects, one for each column of the table.
 const SIZES: [usize; 4] = [1_000, 10_000, 100_000, 1_000_000];
-/// So often an operation is done at each size, at most.
+/// The maximum number of times that an operation runs at each size.
 const TIMES: usize = 10_000;
 
 fn main() {
@@ -96,11 +96,11 @@ fn measured(curve: &Curve, size: usize, times: usize) -> Vec<Figure> {
 mod tests {
     use super::*;
 
-    /// So much may a value grow with the numbers that are written in it.
+    /// How many bytes a row may grow because the numbers stored in it get larger.
     const BYTES_A_ROW: u64 = 8;
-    /// No entry looks at more, whatever it touches.
+    /// The maximum number of rows that any entry may read.
     const MOST_ROWS: u64 = 150_000;
-    /// So often each operation is done: as often as there is enough for beside a hundred.
+    /// How often each operation runs. It is limited by what 100 objects allow.
     const TRIES: usize = 10;
 
     #[test]

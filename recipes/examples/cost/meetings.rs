@@ -1,4 +1,4 @@
-//! Where many come together: groups, barriers, latches.
+//! Measures the recipes with many participants: groups, barriers and latches.
 
 use coracle_recipes::{Operation, barrier, group, latch};
 use coracle_store::{Attach, ContentType, SessionId, Value};
@@ -9,7 +9,7 @@ use crate::stage::{Stage, VALUE};
 
 const FEW: usize = 100;
 
-/// Which of the objects that so many share is whose.
+/// Returns the name of the shared object that participant `number` uses.
 fn object(number: usize) -> Box<str> {
     format!("object-{:04}", number / IN_LINE).into()
 }

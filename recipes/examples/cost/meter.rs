@@ -1,4 +1,4 @@
-//! What operations cost: steps and processor time, and both as a row of a table.
+//! Measures the steps and CPU time of operations, and formats them as table rows.
 
 use coracle_store::steps::{Steps, taken};
 use rustix::time::{ClockId, clock_gettime};
@@ -13,13 +13,13 @@ pub struct Meter {
 #[derive(Debug, Clone, Copy)]
 pub struct Figure {
     pub what: &'static str,
-    /// So many were done.
+    /// The number of runs.
     pub times: usize,
-    /// Of all of them together.
+    /// The total steps of all runs.
     pub steps: Steps,
-    /// Of each, in the quickest tenth.
+    /// The CPU time per run in the fastest tenth of the runs, in nanoseconds.
     pub nanos: f64,
-    /// It touches more, where there is more: what.
+    /// Set if the cost is expected to grow. Names what it grows with.
     pub grows: Option<&'static str>,
 }
 
@@ -28,12 +28,12 @@ impl Meter {
         Self { most, figures: Vec::new() }
     }
 
-    /// How often an operation will be done that is to be done so often.
+    /// Returns how often an operation will actually run if `wanted` runs are requested.
     pub fn times(&self, wanted: usize) -> usize {
         wanted.min(self.most)
     }
 
-    /// Do an operation so many times, at most; it is given the number of the time.
+    /// Runs an operation up to `times` times, passing it the number of the run.
     pub fn of(&mut self, what: &'static str, times: usize, mut work: impl FnMut(usize)) -> &mut Figure {
         let times = self.times(times);
         // Some tenths are disturbed by what else the machine does: by its caches if by nothing more.
@@ -54,20 +54,20 @@ impl Meter {
 }
 
 impl Figure {
-    /// Each time did so many.
+    /// Declares that each run of the last measurement did `many` operations.
     pub fn per(&mut self, many: usize) -> &mut Self {
         self.nanos /= many as f64;
         self.times *= many;
         self
     }
 
-    /// Its cost grows, with what it touches.
+    /// Declares that the last measurement's cost grows with what it touches.
     pub fn grows(&mut self, with: &'static str) {
         self.grows = Some(with);
     }
 }
 
-/// One operation, at all sizes that were tried.
+/// Formats one operation's results at all measured sizes.
 pub fn row(across: &[Figure], columns: usize) -> String {
     let first = across[0];
     let cells: Vec<String> = (0..columns)
@@ -94,12 +94,12 @@ fn micros(nanos: f64) -> String {
     }
 }
 
-/// One digit behind the point, if it says something.
+/// Formats a number with one decimal place, where that is significant.
 fn rounded(steps: f64) -> String {
     format!("{steps:.1}").trim_end_matches(".0").to_owned()
 }
 
-/// Time this thread has had a processor, so that a busy machine does not blur the figures.
+/// Returns this thread's CPU time, so that other load on the machine does not distort the results.
 fn processor_nanos() -> f64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec as f64 * 1e9 + time.tv_nsec as f64

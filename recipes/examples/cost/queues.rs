@@ -1,4 +1,4 @@
-//! Queues and barrier queues.
+//! Measures queues and barrier queues.
 
 use coracle_recipes::queue::barrier::{Barrier, HandOut};
 use coracle_recipes::queue::{
@@ -42,7 +42,7 @@ impl Queue {
         self.run(Operation::Send(send));
     }
 
-    /// So many, in batches, without their history.
+    /// Sends `count` messages in batches, and discards their history.
     fn fill(&mut self, count: usize, group: Option<&str>, delay: Millis) {
         for begin in (0..count).step_by(1_000) {
             self.send(1_000.min(count - begin), group, delay);
@@ -68,7 +68,7 @@ impl Queue {
     }
 }
 
-/// A tenth each in flight, delayed, and behind one group; the rest is ready.
+/// Measures a queue in which a tenth of the messages each are in flight, delayed and blocked. The rest are ready.
 pub fn queues(count: usize, meter: &mut Meter) {
     let mut queue = Queue { stage: Stage::new() };
     let tenth = count / 10;
@@ -101,7 +101,7 @@ pub fn queues(count: usize, meter: &mut Meter) {
     meter.of("statistics", FEW, |_| assert!(queue::read(queue.stage.view(), "q").is_some()));
 }
 
-/// Receivers that wait for an empty queue.
+/// Measures with receivers that wait on an empty queue.
 pub fn waiters(count: usize, meter: &mut Meter) {
     let mut queue = Queue { stage: Stage::new() };
     let wait = |session: u64, line: usize| {
@@ -124,7 +124,7 @@ pub fn waiters(count: usize, meter: &mut Meter) {
     meter.of("send, the first is given it", few, |_| queue.send(1, None, Millis(0)));
 }
 
-/// Nothing looks at the items, not even the put that releases them all.
+/// Measures a barrier queue. No operation reads the items, not even the send that releases them.
 pub fn generations(count: usize, meter: &mut Meter) {
     let mut queue = Queue { stage: Stage::new() };
     let barrier = Barrier { size: Some(count as u64), delivery: HandOut::Work, ..Barrier::default() };

@@ -1,4 +1,4 @@
-//! Services: instances that come, say something, and are picked.
+//! Measures services: registering, updating and picking instances.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::stage::Stage;
 
 const FEW: usize = 5_000;
 
-/// Instances of one service; a service may have 20 000.
+/// The number of instances in one service. The limit is 20,000.
 const OF_ONE: usize = 10_000;
 
 fn named(number: usize) -> Named {
@@ -22,7 +22,7 @@ fn named(number: usize) -> Named {
     Named { service, id: format!("instance-{number:06}").into(), generation: None }
 }
 
-/// One more of the first service.
+/// Returns an additional instance of the first service.
 fn new(number: usize) -> Named {
     Named { id: format!("new-{number:06}").into(), ..named(0) }
 }

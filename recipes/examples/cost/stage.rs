@@ -1,4 +1,4 @@
-//! A store with the recipes, without log and HTTP.
+//! A store with the recipes, without Raft or HTTP, on which the measurements run.
 
 use coracle_recipes::{Operation, Outcome, Recipes};
 use coracle_store::command::{Expiry, OpenSession, Precondition, Put};
@@ -12,7 +12,7 @@ pub struct Stage {
     pub now: u64,
 }
 
-/// What every value is.
+/// The value used for all writes.
 pub const VALUE: &[u8] = b"a value of forty bytes, or very nearly..";
 
 impl Stage {
@@ -58,27 +58,27 @@ impl Stage {
         self.one(StoreOperation::OpenSession(open));
     }
 
-    /// These sessions run out in one entry.
+    /// Expires these sessions in one entry.
     pub fn expire(&mut self, ids: impl Iterator<Item = u64>) {
         let expiries = ids.map(|id| Expiry { session: SessionId(id), generation: 1 });
         self.act(Action::Expire(expiries.collect()));
     }
 
-    /// Let the entries follow that go on with what was too much for one.
+    /// Applies the continuation entries for work that did not fit into one entry.
     pub fn go_on(&mut self) {
         while self.store.due().is_some_and(|at| at.0 <= self.now) {
             self.act(Action::Advance);
         }
     }
 
-    /// History is not what is measured.
+    /// Discards the history, which is not part of the measurement.
     pub fn forget(&mut self) {
         while self.store.compact_revision() < self.store.revision() {
             self.act(Action::Compact(self.store.revision()));
         }
     }
 
-    /// Do something so many times without keeping its history.
+    /// Runs `work` this many times without keeping its history.
     pub fn often(&mut self, times: usize, mut work: impl FnMut(&mut Self, usize)) {
         for number in 0..times {
             work(self, number);

@@ -1,4 +1,4 @@
-//! Streams: whom a write has to be told to.
+//! Measures how the watches that a write must notify are found.
 
 use coracle_store::command::Precondition;
 use coracle_store::{Attach, Key, Revision, Selection, SessionId, Watchers};
@@ -7,7 +7,7 @@ use crate::kept::{key, somewhere};
 use crate::meter::Meter;
 use crate::stage::Stage;
 
-/// As many watch each its own key, its own prefix, its own range, and its own session.
+/// Measures with equal numbers of watches on distinct keys, prefixes, ranges and sessions.
 pub fn streams(count: usize, meter: &mut Meter) {
     let few = meter.times(5_000);
     let mut stage = Stage::new();

@@ -1,4 +1,4 @@
-//! Topics and their subscriptions.
+//! Measures topics and their subscriptions.
 
 use coracle_recipes::topic::{
     self, Draft, Name, Operation, Outcome, Position, Publish, Reach, Receipt, Receive, Retention, Settings,
@@ -86,7 +86,7 @@ pub fn topics(count: usize, meter: &mut Meter) {
     });
 }
 
-/// A hundredth of them cover the topic.
+/// Measures with many subscriptions, one percent of which match the topic.
 pub fn subscriptions(count: usize, meter: &mut Meter) {
     let mut stage = Stage::new();
     stage.often(count, |stage, number| {

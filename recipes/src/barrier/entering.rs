@@ -1,5 +1,5 @@
-//! How those in the line of a double barrier get in: all of them are inside at once, and each is told in the entry that
-//! writes it, a step an entry.
+//! Admits the waiting parties of a double barrier. All of them count as inside at once, but their records are updated
+//! in batches, and each party is notified by the entry that updates its record.
 
 use coracle_store::{Cause, Key, Level, Txn};
 
@@ -8,12 +8,12 @@ use super::state::{Entering, State};
 use super::{Config, FAMILY, Kind};
 use crate::sweep;
 
-/// What a timer says that lets more of them in.
+/// The tag of the timer that admits the next batch.
 pub(super) const ENTER: u8 = b'e';
 
 impl Room {
-    /// Let those in the line in, if it is their time and they are enough. `comer` is one that has just come: it does not
-    /// have to wait for its turn to be told.
+    /// Admits the waiting parties if no generation is running and enough have arrived. `comer` is the party that has
+    /// just arrived. It is admitted in this entry, without waiting for its batch.
     pub fn let_in(&self, txn: &mut Txn<'_>, config: Config, state: &mut State, comer: Option<&str>) {
         if config.kind != Kind::Double || state.running() || state.waiting < config.parties {
             return;
@@ -31,7 +31,7 @@ impl Room {
         self.enter_some(txn, state);
     }
 
-    /// Write a step of those who get in.
+    /// Updates the records of the next batch of admitted parties.
     pub fn enter_some(&self, txn: &mut Txn<'_>, state: &mut State) {
         let Some(Entering { last, mut next }) = state.entering else { return };
         let most = sweep::step(txn);
@@ -49,7 +49,7 @@ impl Room {
         }
     }
 
-    /// One of the line is inside, as the how-manieth.
+    /// Moves one party from the wait queue to the inside, with this arrival index.
     fn enter_at(&self, txn: &mut Txn<'_>, id: &str, index: u64) {
         let Some((_, mut entrant, session)) = self.find(txn.view(), id) else { return };
         txn.delete(&self.place_key(entrant.arrival), Cause::Command);

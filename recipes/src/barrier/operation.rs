@@ -1,4 +1,4 @@
-//! What a barrier is asked, and what it answers.
+//! The operations, outcomes and rejections of barriers.
 
 use coracle_store::command::Attach;
 use coracle_store::{Millis, SessionId, Timestamp};
@@ -12,20 +12,20 @@ pub enum Operation {
     Create(#[n(0)] Create),
     #[n(1)]
     Enter(#[n(0)] Enter),
-    /// Of a double barrier: be out. Of one that waits: step out of the line, which breaks a cyclic barrier.
+    /// Leaves a double barrier. A party that is still waiting leaves the wait queue, which breaks a cyclic barrier.
     #[n(2)]
     Leave(#[n(0)] Claim),
-    /// Step out of the line if still waiting; nothing otherwise. Sent by the server when a caller that did not ask to
-    /// keep its place went away or ran out of time.
+    /// Leaves the wait queue if the party is still waiting, and does nothing otherwise. The server sends this when a
+    /// caller that did not ask to keep its position disconnects or times out.
     #[n(3)]
     Withdraw(#[n(0)] Claim),
-    /// Open (true) or close a gate; one that is not there is made.
+    /// Opens (true) or closes a gate, and creates it if it does not exist.
     #[n(4)]
     Turn(#[n(0)] Box<str>, #[n(1)] bool),
-    /// Forget the barrier. It breaks for those who wait.
+    /// Deletes the barrier, which breaks it for the waiting parties.
     #[n(5)]
     Delete(#[n(0)] Box<str>),
-    /// The same for many, as many as one entry does.
+    /// Deletes one batch of the barriers whose names have a prefix.
     #[n(6)]
     DeleteNamed(#[n(0)] Named),
 }
@@ -45,18 +45,18 @@ pub enum Kind {
 pub struct Config {
     #[n(0)]
     pub kind: Kind,
-    /// How many have to come: 1..=[`super::PARTIES`]; 0 for a gate.
+    /// The number of parties that must arrive: 1..=[`super::MAX_PARTIES`], or 0 for a gate.
     #[n(1)]
     pub parties: u64,
-    /// Of a double barrier: who comes when all are inside waits for the next time.
+    /// For a double barrier: whether a party that arrives during a running generation waits for the next one.
     #[n(2)]
     pub exact: bool,
-    /// Of a cyclic barrier: it breaks so long after the first has come.
+    /// For a cyclic barrier: the barrier breaks this long after the first party arrives.
     #[n(3)]
     pub timeout: Option<Millis>,
 }
 
-/// Make a barrier, or configure one that nobody is at.
+/// Creates a barrier, or reconfigures one that has no parties.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Create {
     /// 1..=512 bytes of UTF-8.
@@ -64,10 +64,10 @@ pub struct Create {
     pub barrier: Box<str>,
     #[n(1)]
     pub config: Config,
-    /// Only these may come, as many as there are parties; in order and without repetition.
+    /// If not empty, only these IDs may arrive. There must be one per party, sorted and without duplicates.
     #[n(2)]
     pub members: Vec<Box<str>>,
-    /// So long after somebody was last at it it is deleted. That can be changed while somebody is.
+    /// The barrier is deleted this long after it last had a party. The TTL can be changed while it is in use.
     #[n(3)]
     pub ttl: Option<Millis>,
 }
@@ -76,51 +76,51 @@ pub struct Create {
 pub struct Enter {
     #[n(0)]
     pub barrier: Box<str>,
-    /// Who comes, once a generation: 1..=512 bytes.
+    /// The party's ID, which counts once per generation: 1..=512 bytes.
     #[n(1)]
     pub id: Box<str>,
-    /// `Session`, `Private`, or `None` for an arrival that nobody's end takes back.
+    /// `Session` or `Private`, or `None` for an arrival that does not depend on a session.
     #[n(2)]
     pub attach: Attach,
-    /// Wait if it is not the last to come. Otherwise the answer is a refusal and nothing changed.
+    /// Whether to wait if this is not the last party. If false, such an arrival is rejected and changes nothing.
     #[n(3)]
     pub wait: bool,
-    /// To ask again: the generation it was told to wait for.
+    /// On a retry, the generation that the party was told to wait for.
     #[n(4)]
     pub generation: Option<u64>,
 }
 
-/// One that came.
+/// Identifies a party that has arrived.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Claim {
     #[n(0)]
     pub barrier: Box<str>,
     #[n(1)]
     pub id: Box<str>,
-    /// If given, it must be the one it came in.
+    /// If set, this must be the session with which the party arrived.
     #[n(2)]
     pub session: Option<SessionId>,
-    /// To ask again: the generation that it was inside of.
+    /// On a retry, the generation that the party was inside.
     #[n(3)]
     pub generation: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// Made or configured now (true), or as it was.
+    /// True if the barrier was created or reconfigured, false if it was unchanged.
     #[n(0)]
     Barrier(#[n(0)] bool),
     #[n(1)]
     Passed(#[n(0)] Passed),
     #[n(2)]
     Waiting(#[n(0)] Place),
-    /// Out, of that generation; how many are still inside: 0, and all are out.
+    /// The party has left. Contains the generation and the number of parties still inside (0 once all have left).
     #[n(3)]
     Left(#[n(0)] u64, #[n(1)] u64),
-    /// Stepped out of the line, or was not in it.
+    /// The party has left the wait queue, or was not in it.
     #[n(4)]
     Withdrawn,
-    /// The gate is open; true if that is new.
+    /// Whether the gate is open, and whether this operation changed that.
     #[n(5)]
     Turned(#[n(0)] bool, #[n(1)] bool),
     #[n(6)]
@@ -137,7 +137,7 @@ pub struct Passed {
     pub session: Option<SessionId>,
     #[n(2)]
     pub generation: u64,
-    /// The how-manieth it was to come, from 0; `None` if that is forgotten.
+    /// The party's arrival index, starting at 0, or `None` if it is no longer known.
     #[n(3)]
     pub index: Option<u64>,
 }
@@ -148,13 +148,13 @@ pub struct Place {
     pub id: Box<str>,
     #[n(1)]
     pub session: Option<SessionId>,
-    /// What it waits for; of a double barrier `None` as long as others are inside.
+    /// The generation that the party waits for. For a double barrier, this is `None` while others are inside.
     #[n(2)]
     pub generation: Option<u64>,
-    /// 1 came first.
+    /// The position in arrival order, starting at 1.
     #[n(3)]
     pub position: u64,
-    /// How many wait, this one counted.
+    /// The number of waiting parties, including this one.
     #[n(4)]
     pub waiting: u64,
     #[n(5)]
@@ -163,23 +163,23 @@ pub struct Place {
     pub since: Timestamp,
 }
 
-/// Why a generation did not come to pass.
+/// Why a generation broke.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Why {
-    /// The session of one that waited ended.
+    /// The session of a waiting party ended.
     #[n(0)]
     Lost,
-    /// One that waited gave up.
+    /// A waiting party gave up.
     #[n(1)]
     GaveUp,
-    /// They did not all come in time.
+    /// Not all parties arrived in time.
     #[n(2)]
     Timeout,
     /// The barrier was deleted.
     #[n(3)]
     Deleted,
-    /// It is over for so long that nobody knows any more, not even whether it came to pass.
+    /// The generation ended so long ago that its result is no longer recorded. It may have succeeded.
     #[n(4)]
     Forgotten,
 }
@@ -188,27 +188,27 @@ pub enum Why {
 pub enum Refusal {
     #[n(0)]
     NotFound,
-    /// It is of another kind: this one.
+    /// The barrier is of a different kind, which this contains.
     #[n(1)]
     OtherKind(#[n(0)] Kind),
-    /// It is otherwise, and somebody is at it.
+    /// The barrier has a different configuration and is in use.
     #[n(2)]
     InUse(#[n(0)] Config),
-    /// Not the last to come, and it did not want to wait: how many wait, of how many.
+    /// This is not the last party, and it did not ask to wait. Contains the numbers of waiting and required parties.
     #[n(3)]
     Waiting(#[n(0)] u64, #[n(1)] u64),
-    /// That generation did not come to pass.
+    /// The generation broke.
     #[n(4)]
     Broken(#[n(0)] u64, #[n(1)] Why),
-    /// Members are declared, and this is none of them.
+    /// The barrier declares members, and this ID is not one of them.
     #[n(5)]
     NotMember(#[n(0)] Box<str>),
-    /// It is not at the barrier, or in another session.
+    /// The party is not at the barrier, or arrived with a different session.
     #[n(6)]
     NotInside,
     #[n(7)]
     TooManyWaiters(#[n(0)] u64),
-    /// There was no such generation yet: the current one.
+    /// The requested generation has not started yet. Contains the current one.
     #[n(8)]
     NoSuchGeneration(#[n(0)] u64),
 }

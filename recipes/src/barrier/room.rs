@@ -1,4 +1,4 @@
-//! One barrier, as keys: who waits, who is inside, who has left, and how a generation begins and ends.
+//! The keys and state transitions of one barrier: parties arrive, wait, enter and leave, and generations start and end.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) const MEMBER: u8 = b'm';
 pub(super) const OUT: u8 = b'o';
 pub(super) const LINE: u8 = b'w';
 
-/// One barrier, by what its keys begin with: family byte and name.
+/// A handle to one barrier, identified by its key prefix (resource type byte and name).
 pub(super) struct Room {
     prefix: Vec<u8>,
 }
@@ -30,7 +30,7 @@ impl Room {
         Self { prefix: [&[FAMILY.0][..], &names::closed(name)].concat() }
     }
 
-    /// What all its keys begin with, family byte first.
+    /// Returns the prefix of all of the barrier's keys, including the resource type byte.
     pub fn prefix(&self) -> &[u8] {
         &self.prefix
     }
@@ -59,7 +59,7 @@ impl Room {
         view.get(&self.state_key()).map(|record| decoded(record)).unwrap_or_default()
     }
 
-    /// How one stands, and its session.
+    /// Returns a party's stage, record and session.
     pub fn find(&self, view: View<'_>, id: &str) -> Option<(Stage, Entrant, Option<SessionId>)> {
         if let Some(record) = view.get(&self.member(id)).filter(|record| self.state(view).has(record)) {
             let entrant: Entrant = decoded(record);
@@ -70,20 +70,20 @@ impl Room {
         Some((Stage::Out, decoded(record), record.session))
     }
 
-    /// All that wait or are inside, by id.
+    /// Returns all parties that wait or are inside, sorted by ID.
     pub fn members<'a>(&self, view: View<'a>) -> impl Iterator<Item = Party> + use<'a> {
         let (prefix, state) = (self.prefix_of(MEMBER), self.state(view));
         let skip = prefix.len();
         view.scan(FAMILY, &prefix[1..]).filter_map(move |(key, record)| {
             let (id, _) = names::split(&key.as_bytes()[skip..]).filter(|_| state.has(record))?;
             let entrant: Entrant = decoded(record);
-            // Its number is written a moment later.
+            // A party that is being admitted gets its index in a later entry.
             let inside = entrant.inside.or_else(|| state.is_entering(&entrant).then_some(0));
             Some(Party { id, session: record.session, since: entrant.since, inside })
         })
     }
 
-    /// Those who wait, in the order they came.
+    /// Returns the waiting parties in arrival order.
     pub fn line<'a>(&'a self, view: View<'a>) -> impl Iterator<Item = Party> + 'a {
         self.places(view, self.state(view).front()).filter_map(move |(_, index)| {
             let id = String::from_utf8_lossy(&index.value).into_owned();
@@ -93,7 +93,7 @@ impl Room {
         })
     }
 
-    /// Places in the line behind one, in the order they came.
+    /// Returns the wait queue entries after the arrival `behind`, in arrival order.
     pub fn places<'a>(
         &self,
         view: View<'a>,
@@ -103,7 +103,7 @@ impl Room {
         view.span(&first, end.as_ref())
     }
 
-    /// The turn of one that waits or is inside.
+    /// Returns the state of a party that waits or is inside.
     pub fn turn(
         &self,
         view: View<'_>,
@@ -119,7 +119,7 @@ impl Room {
         }
     }
 
-    /// What one that waits or is inside is answered. Costs the way to the nearer end of the line.
+    /// Builds the reply for a party that waits or is inside. The cost is the distance to the nearer end of the queue.
     pub fn outcome(
         &self,
         view: View<'_>,
@@ -142,13 +142,13 @@ impl Room {
         Outcome::Waiting(place(&state, config, id, session, entrant, ahead + 1))
     }
 
-    /// Refuse to grow at quota: for one more that comes.
+    /// Rejects a new party if it would exceed the quota.
     pub fn make_room(&self, txn: &Txn<'_>, id: &str) -> Result<(), StoreRefusal> {
-        // Its record, its place in the line, and a timer.
+        // Up to three keys: the party's record, its wait queue entry and a timer.
         txn.make_room(3 * (KEY_OVERHEAD + self.prefix.len() + id.len() + 32))
     }
 
-    /// Make or configure it; nobody is at it.
+    /// Creates or reconfigures the barrier. It must have no parties.
     pub fn configure(
         &self,
         txn: &mut Txn<'_>,
@@ -160,7 +160,7 @@ impl Room {
         if state.generation == 0 {
             let now = txn.revision();
             (state.generation, state.first) = (now.0, now.0);
-            // One of the same name was deleted, and not all of it is cleared away.
+            // A barrier with the same name may have been deleted, with keys that still await cleanup.
             let is_left = |part| txn.view().front(self.part(part)).next().is_some();
             if [MEMBER, LINE, OUT].into_iter().any(is_left) {
                 (state.gone, state.all_out) = (Some(now), Some(now));
@@ -175,7 +175,7 @@ impl Room {
         lasting::set(txn, &self.object(), ttl)
     }
 
-    /// Open or close it; true if that is new.
+    /// Opens or closes a gate. Returns whether its state changed.
     pub fn set_open(&self, txn: &mut Txn<'_>, open: bool) -> bool {
         let mut state = self.state(txn.view());
         let changed = std::mem::replace(&mut state.open, open) != open;
@@ -190,7 +190,7 @@ impl Room {
         txn.put(self.member(id), encoded(entrant), ContentType::Binary, session);
     }
 
-    /// Somebody comes who was not there, or was out.
+    /// Adds a party that is new or had already left.
     pub fn arrive(&self, txn: &mut Txn<'_>, config: Config, id: &str, session: Option<SessionId>) -> Outcome {
         let mut state = self.state(txn.view());
         if txn.take(&self.out(id), Cause::Command).is_some_and(|record| state.has_out(&record)) {
@@ -230,7 +230,7 @@ impl Room {
         Outcome::Waiting(place(&state, config, id, session, &entrant, state.waiting))
     }
 
-    /// Somebody who waits does so no more. That breaks a cyclic barrier for the others.
+    /// Removes a waiting party. This breaks a cyclic barrier for the others.
     pub fn step_out(&self, txn: &mut Txn<'_>, config: Config, id: &str, entrant: &Entrant) {
         let mut state = self.state(txn.view());
         txn.delete(&self.member(id), Cause::Command);
@@ -247,7 +247,7 @@ impl Room {
         self.set(txn, &state);
     }
 
-    /// Somebody who is inside goes out. The last one ends the generation.
+    /// Records that a party inside the barrier leaves. The last one to leave ends the generation.
     pub fn go_out(
         &self,
         txn: &mut Txn<'_>,
@@ -266,7 +266,7 @@ impl Room {
         Outcome::Left(generation, others)
     }
 
-    /// These are gone with their sessions.
+    /// Updates the barrier after the store has deleted the keys `gone` together with their sessions.
     pub fn lost(&self, txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)]) {
         let Some(config) = self.config(txn.view()) else { return };
         let mut state = self.state(txn.view());
@@ -298,7 +298,7 @@ impl Room {
         self.set(txn, &state);
     }
 
-    /// The time of a generation has run out, if it is still the same and somebody waits.
+    /// Breaks `generation` if it is still current and its timeout has passed.
     pub fn time_is_up(&self, txn: &mut Txn<'_>, generation: u64) {
         let mut state = self.state(txn.view());
         if state.generation == generation && state.due.is_some_and(|due| due <= txn.now()) {
@@ -307,10 +307,10 @@ impl Room {
         }
     }
 
-    /// Number the present generation as that of a new barrier is. Those before it are of an earlier life then.
+    /// Renumbers the current generation as if the barrier were new. Earlier generations are then reported as deleted.
     pub fn count_anew(&self, txn: &mut Txn<'_>) {
         let (mut state, now) = (self.state(txn.view()), txn.revision().0);
-        // Deleted, and still being cleared away.
+        // The barrier was deleted, and its keys await cleanup.
         if state.generation == 0 {
             return;
         }
@@ -322,7 +322,7 @@ impl Room {
         self.set(txn, &state);
     }
 
-    /// Forget all of it.
+    /// Deletes the barrier with all of its keys and timers.
     pub fn clear(&self, txn: &mut Txn<'_>) {
         let State { generation, due, .. } = self.state(txn.view());
         if let Some(due) = due {
@@ -339,7 +339,7 @@ impl Room {
         self.delete_all(txn, declared::PART, Cause::Command);
     }
 
-    /// Nobody is inside any more: all who left have left, and the next may come in.
+    /// Ends the generation if no party is inside any more. This completes all leaves and admits the next parties.
     fn finish(&self, txn: &mut Txn<'_>, config: Config, state: &mut State) {
         if state.inside == 0 {
             if !sweep::clear(txn, &self.object(), OUT, Cause::Command) {
@@ -356,7 +356,7 @@ impl Room {
         self.end_generation(txn, state, Cause::Broken);
     }
 
-    /// Nobody waits any more at a cyclic barrier, and the next generation begins.
+    /// Removes all waiting parties of a cyclic barrier and starts the next generation.
     fn end_generation(&self, txn: &mut Txn<'_>, state: &mut State, cause: Cause) {
         if let Some(due) = state.due.take() {
             timer::clear(txn, due, FAMILY, &self.alarm(state.generation));
@@ -368,7 +368,7 @@ impl Room {
         (state.generation, state.waiting) = (state.generation + 1, 0);
     }
 
-    /// Two arrivals of one entry have one revision: number them.
+    /// Returns the revision and number for a new arrival. The number separates arrivals in the same entry.
     fn next_arrival(&self, txn: &Txn<'_>) -> (u64, u64) {
         let prefix = self.prefix_of(LINE);
         let revision = txn.revision().0;
@@ -393,17 +393,17 @@ impl Room {
         lasting::touch(txn, &self.object());
     }
 
-    /// What all its keys begin with.
+    /// Returns the prefix of all of the barrier's keys.
     pub fn object(&self) -> Key {
         Key::new(FAMILY, &self.prefix[1..])
     }
 
-    /// What all keys of a part begin with.
+    /// Returns the prefix of all keys with the tag `part`.
     pub fn part(&self, part: u8) -> Key {
         self.key(part, &[])
     }
 
-    /// What its timer says.
+    /// Returns the payload of a generation's timeout timer.
     fn alarm(&self, generation: u64) -> Vec<u8> {
         [&self.prefix[1..], &generation.to_be_bytes()].concat()
     }
@@ -441,5 +441,5 @@ fn encoded(value: impl Encode<()>) -> Value {
 }
 
 pub(super) fn decoded<'b, T: Decode<'b, ()>>(record: &'b Record) -> T {
-    minicbor::decode(&record.value).expect("only a barrier writes its keys")
+    minicbor::decode(&record.value).expect("a stored barrier value must decode")
 }

@@ -1,85 +1,85 @@
-//! What a barrier knows of its generations, and of each one that came.
+//! The stored records of a barrier: its generations and its parties.
 
 use coracle_store::{Record, Revision, Timestamp};
 use minicbor::{Decode, Encode};
 
 use super::{Config, Kind, Why};
 
-/// Runs of broken generations that are remembered for those who ask again.
+/// The number of runs of broken generations that are remembered for clients that retry.
 const BROKEN: usize = 16;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct State {
-    /// The one that fills, or that is inside.
+    /// The generation that is filling or inside.
     #[n(0)]
     pub generation: u64,
-    /// The first of this barrier's life.
+    /// The first generation of this barrier. Lower numbers belong to a deleted barrier of the same name.
     #[n(1)]
     pub first: u64,
     #[n(2)]
     pub open: bool,
     #[n(3)]
     pub waiting: u64,
-    /// Of a double barrier: those on their way in are counted.
+    /// For a double barrier: the number of parties inside, including those that are being admitted.
     #[n(4)]
     pub inside: u64,
-    /// Out, while others are inside.
+    /// The number of parties that have left while others are still inside.
     #[n(5)]
     pub leaving: u64,
-    /// When it breaks for those who wait.
+    /// When the barrier times out and breaks for the waiting parties.
     #[n(6)]
     pub due: Option<Timestamp>,
-    /// The last few that broke, in order.
+    /// The most recent runs of broken generations, oldest first.
     #[n(7)]
     pub broken: Vec<Broken>,
-    /// Of a double barrier: how many have come since this generation began.
+    /// For a double barrier: the number of parties that have entered in this generation.
     #[n(8)]
     pub came: Option<u64>,
-    /// Whoever was waiting or inside up to this revision is so no more, although it is still written.
+    /// Records of waiting and inside parties that were written up to this revision are deleted and await cleanup.
     #[n(9)]
     pub gone: Option<Revision>,
-    /// Whoever was out up to this revision is so no more.
+    /// Records of parties that left, written up to this revision, are deleted and await cleanup.
     #[n(10)]
     pub all_out: Option<Revision>,
-    /// Of a double barrier: these of the line are on their way in.
+    /// For a double barrier: the part of the wait queue that is being admitted.
     #[n(11)]
     pub entering: Option<Entering>,
 }
 
-/// Generations in a row that broke for the same reason.
+/// Consecutive generations that broke for the same reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Broken {
-    /// The last of them.
+    /// The last generation of the run.
     #[n(0)]
     pub generation: u64,
     #[n(1)]
     pub why: Why,
-    /// If they are more than one.
+    /// The first generation of the run, if it has more than one.
     #[n(2)]
     pub first: Option<u64>,
 }
 
-/// A part of the line that gets in, too many for one entry.
+/// The progress of admitting more parties than one entry can update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Entering {
-    /// The arrival of the last one.
+    /// The arrival of the last party to admit.
     #[n(0)]
     pub last: (u64, u64),
-    /// The index of the next one.
+    /// The index that the next admitted party gets.
     #[n(1)]
     pub next: u64,
 }
 
-/// One that came.
+/// The stored record of a party.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Entrant {
     /// Log time of the arrival.
     #[n(0)]
     pub since: Timestamp,
-    /// Revision of the arrival, and number within it: its place in the line.
+    /// The arrival revision and the number within that entry. Together they order the wait queue.
     #[n(1)]
     pub arrival: (u64, u64),
-    /// The how-manieth it was when it got inside; `None`: it waits.
+    /// The party's arrival index once it is inside, or `None` while it waits.
     #[n(2)]
     pub inside: Option<u64>,
 }
@@ -96,7 +96,7 @@ impl State {
         self.inside + self.leaving > 0
     }
 
-    /// Whether one that comes now gets in at once.
+    /// Returns whether a party that arrives now passes without waiting.
     pub fn lets_in(&self, config: Config) -> bool {
         let completes = self.waiting + 1 >= config.parties;
         match config.kind {
@@ -106,33 +106,33 @@ impl State {
         }
     }
 
-    /// Whether one of those who wait or are inside is there.
+    /// Returns whether the record of a waiting or inside party is valid, rather than awaiting cleanup.
     pub fn has(&self, record: &Record) -> bool {
         self.gone.is_none_or(|gone| record.mod_revision > gone)
     }
 
-    /// Whether one of those who are out is remembered.
+    /// Returns whether the record of a party that has left is valid, rather than awaiting cleanup.
     pub fn has_out(&self, record: &Record) -> bool {
         self.all_out.is_none_or(|all_out| record.mod_revision > all_out)
     }
 
-    /// Whether one that waits, by what is written, is on its way in.
+    /// Returns whether a party is being admitted, although its record still shows it as waiting.
     pub fn is_entering(&self, entrant: &Entrant) -> bool {
         entrant.inside.is_none() && self.entering.is_some_and(|entering| entrant.arrival <= entering.last)
     }
 
-    /// The place behind which the line begins.
+    /// Returns the arrival after which the valid wait queue entries start.
     pub fn begin(&self) -> (u64, u64) {
         self.gone.map_or((0, 0), |gone| (gone.0, u64::MAX))
     }
 
-    /// The place behind which those begin who wait, and are not on their way in.
+    /// Returns the arrival after which the entries start that are waiting and not being admitted.
     pub fn front(&self) -> (u64, u64) {
         self.entering.map_or(self.begin(), |entering| entering.last.max(self.begin()))
     }
 
-    /// What became of a generation that is over; `None` if it is not, or was not yet. One of an earlier life of the barrier
-    /// was deleted with it.
+    /// Returns the result of a finished generation, or `None` for the current or a future one. A generation of an
+    /// earlier barrier with the same name is reported as deleted.
     pub fn fate(&self, generation: u64) -> Option<Result<(), Why>> {
         if generation >= self.generation {
             return None;
@@ -151,7 +151,7 @@ impl State {
         Some(if forgotten { Err(Why::Forgotten) } else { Ok(()) })
     }
 
-    /// The generation that fills is broken. `runs`: those in a row are remembered as one.
+    /// Records that the current generation broke. With `runs`, consecutive breaks for the same reason share one record.
     pub fn note_broken(&mut self, why: Why, runs: bool) {
         let generation = self.generation;
         if let Some(last) =

@@ -1,8 +1,8 @@
-//! A break of more holds than one entry can end: it says up to which token they are over, and later entries clear them
-//! away.
+//! Breaks more holds than one entry can delete. A marker invalidates all holds up to a fencing token, and later entries
+//! delete their keys.
 //!
-//! That mark is the key `h` with nothing behind it, ahead of all holds: whoever looks at the first of them finds it, and
-//! where there is none nobody has to look.
+//! The marker is the bare key `h`, which sorts before all holds. Reading the first hold therefore finds it, and no
+//! extra lookup is needed when there is no marker.
 
 use coracle_store::{Cause, Change, ContentType, Key, Refusal as StoreRefusal, Revision, Txn, View};
 use minicbor::{Decode, Encode};
@@ -10,7 +10,7 @@ use minicbor::{Decode, Encode};
 use super::{HOLD, Hold, Line, Part, Terms, decoded};
 use crate::{row, sweep};
 
-/// Holds up to a token are over, although their keys are still there.
+/// Marks all holds up to a fencing token as broken, although their keys still exist.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Broken {
     #[n(0)]
@@ -24,20 +24,20 @@ impl<T: Terms> Line<T> {
         view.get(&self.part(HOLD)).map(|record| decoded(&record.value))
     }
 
-    /// Whether a hold whose key is there is one.
+    /// Returns whether a stored hold is still valid, meaning that no break marker covers its token.
     pub fn stands(&self, view: View<'_>, token: Revision) -> bool {
         self.broken(view).is_none_or(|broken| token > broken.upto)
     }
 
-    /// Whether a key is a hold that is over.
+    /// Returns whether a key is a broken hold that awaits cleanup.
     pub fn is_over(view: View<'_>, key: &Key) -> bool {
         matches!(Self::of(key), Some((line, _, Part::Hold(token))) if !line.stands(view, token))
     }
 
-    /// End all holds there are, at once for everybody who looks. The counts are written by the caller.
+    /// Breaks all holds. Readers see the effect immediately. The caller must write the counts.
     ///
     /// # Errors
-    /// [`StoreRefusal::DuplicateKey`] as of [`Self::end`].
+    /// Returns [`StoreRefusal::DuplicateKey`] in the same case as [`Self::end_hold`].
     pub fn break_all(&self, txn: &mut Txn<'_>, reason: &str) -> Result<(), StoreRefusal> {
         let Some((key, last)) = self.holds(txn.view()).next_back() else { return Ok(()) };
         if txn.is_new(last.token) {
@@ -52,7 +52,7 @@ impl<T: Terms> Line<T> {
         sweep::go_on(txn, T::FAMILY, &self.timer(&[HOLD]));
     }
 
-    /// Clear away a step of the holds that are over; `ended` does what else there is to do for each.
+    /// Deletes one batch of broken holds, and calls `ended` for each so that the recipe can clean up.
     pub fn clear_broken(&self, txn: &mut Txn<'_>, ended: impl Fn(&mut Txn<'_>, &Hold<T>)) {
         let Some(broken) = self.broken(txn.view()) else { return };
         let (first, end) = (self.key(HOLD, &[0]), self.behind(broken.upto));
@@ -67,17 +67,17 @@ impl<T: Terms> Line<T> {
             txn.delete(key, Cause::Broken);
             ended(txn, hold);
         }
-        // Written each time, so that history has the reason beside the end of each hold.
+        // Rewrite the marker with every batch, so that history has the reason in the same change as each deletion.
         self.mark(txn, &broken);
     }
 
-    /// Where holds with greater tokens begin.
+    /// Returns the key at which holds with tokens greater than `token` start.
     pub(super) fn behind(&self, token: Revision) -> Key {
         self.key(HOLD, &token.next().0.to_be_bytes())
     }
 }
 
-/// What a change says of why it broke a hold of an object whose keys begin so, if that was one of too many.
+/// Returns the reason that `change` records for a bulk break of the object with this key prefix.
 pub(super) fn reason(change: &Change, object: &Key) -> Option<String> {
     let mark = object.within(&[&[HOLD]]);
     let event = change.events.iter().find(|event| event.key == mark)?;

@@ -1,4 +1,4 @@
-//! What is kept of each claim on an object, granted or waiting, and what is counted of all of them.
+//! The stored records of granted and waiting claims, and the counts kept for each object.
 
 use coracle_store::{Millis, Revision, SessionId, Timestamp};
 use minicbor::{Decode, Encode};
@@ -12,7 +12,7 @@ pub struct Hold<T> {
     pub owner: Box<str>,
     #[n(2)]
     pub terms: T,
-    /// Fencing token: greater than that of every grant before it. What one claim gets of several objects has one token.
+    /// The fencing token, greater than that of every earlier grant. A claim on several objects has one token for all.
     #[n(3)]
     pub token: Revision,
     /// Log time of the grant.
@@ -20,24 +20,24 @@ pub struct Hold<T> {
     pub since: Timestamp,
     #[n(5)]
     pub meta: Box<str>,
-    /// How many grants came before it since the object was last idle.
+    /// The number of earlier grants since the object was last idle.
     #[n(6)]
     pub ordinal: u64,
-    /// How many releases end it: more than one if it was taken again by whoever had it.
+    /// The number of releases needed to end the hold. It is more than 1 after a reentrant acquire.
     #[n(7)]
     pub count: u64,
-    /// It has lasted longer than it should.
+    /// Whether the hold has exceeded the maximum hold time.
     #[n(8)]
     pub overdue: bool,
-    /// What its session asked for: so long nobody gets it after the session expired.
+    /// The session's lock delay: how long nothing is granted after the session expires.
     #[n(9)]
     pub lock_delay: Option<Millis>,
-    /// When it will have lasted longer than it should.
+    /// When the hold becomes overdue.
     #[n(10)]
     pub overdue_at: Option<Timestamp>,
 }
 
-/// A place in a line.
+/// A waiter's position in a wait queue, as reported to clients.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Place<T> {
     #[n(0)]
@@ -46,25 +46,25 @@ pub struct Place<T> {
     pub owner: Box<str>,
     #[n(2)]
     pub terms: T,
-    /// 1 is next.
+    /// The waiter at position 1 is granted next.
     #[n(3)]
     pub position: u64,
     /// Log time of the arrival.
     #[n(4)]
     pub since: Timestamp,
-    /// Who is in the way, at most 16: holders, or who is ahead in the line, then without a token (0). None in a listed line,
-    /// which has them all.
+    /// Up to 16 claims that block this one: holders, or waiters ahead of it, whose token is 0. Empty when a whole queue
+    /// is listed, because the listing already contains them.
     #[n(5)]
     pub blockers: Vec<Hold<T>>,
-    /// Nothing is granted before this moment.
+    /// Nothing is granted before this time.
     #[n(6)]
     pub closed_until: Option<Timestamp>,
-    /// What the claim says of itself, where the line is read; no answer of the log has it.
+    /// The claim's note. It is set when the queue is read, and is never part of a replicated reply.
     #[cbor(skip)]
     pub note: Box<str>,
 }
 
-/// Who wants it, as the line remembers it.
+/// A waiting claim as it is stored in the wait queue.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Waiter<T> {
     #[n(0)]
@@ -78,26 +78,27 @@ pub(crate) struct Waiter<T> {
     pub since: Timestamp,
     #[n(4)]
     pub meta: Box<str>,
-    /// Names of all that is claimed together, this one among them; empty for a claim on its own.
+    /// The names of all objects that are claimed together, including this one. Empty for a claim on one object.
     #[n(5)]
     pub together: Vec<Box<str>>,
 }
 
-/// What is counted, so that nothing has to be.
+/// Running totals for one object, which avoid scanning its claims.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Counts {
     #[n(0)]
     pub waiting: u64,
-    /// Grants since the object was last idle.
+    /// The number of grants since the object was last idle.
     #[n(1)]
     pub granted: u64,
-    /// Units of all the holders.
+    /// The sum of the units that all holders use.
     #[n(2)]
     pub used: u64,
 }
 
 impl<T> Hold<T> {
-    /// What makes its key: at level 1 the grants of one entry had one token, and were told apart by their order.
+    /// Returns the token and ordinal as they appear in the key. At feature level 1, all grants of one entry had the
+    /// same token, and only the ordinal distinguished them.
     pub(crate) fn numbers(&self) -> [u8; 16] {
         let both = u128::from(self.token.0) << 64 | u128::from(self.ordinal);
         both.to_be_bytes()
@@ -105,7 +106,7 @@ impl<T> Hold<T> {
 }
 
 impl<T> Waiter<T> {
-    /// As one that is in the way of those behind it: it has no token yet.
+    /// Converts the waiter into a blocker of those behind it. It has no fencing token yet, so the token is 0.
     pub fn ahead(self) -> Hold<T> {
         let Self { session, owner, terms, since, meta, .. } = self;
         let (token, ordinal, count, overdue) = (Revision(0), 0, 0, false);

@@ -1,4 +1,5 @@
-//! Why a hold was broken: told beside its end, so that history knows, and forgotten a moment later.
+//! Records why a hold was broken. The reason is written in the same change as the end of the hold, so that history
+//! contains it, and is deleted right afterwards.
 
 use coracle_store::{Cause, Change, ContentType, Family, Key, Txn, Value};
 
@@ -6,7 +7,7 @@ use super::{BROKEN, HOLD, Hold, Line, Terms, broken};
 use crate::{names, timer};
 
 impl<T: Terms> Line<T> {
-    /// Leave word why a hold was broken, for as long as it takes until the next timers run out.
+    /// Writes the reason for breaking a hold, and sets a timer that deletes it as soon as timers next fire.
     pub fn note_broken(&self, txn: &mut Txn<'_>, hold: &Hold<T>, reason: &str) {
         if reason.is_empty() {
             return;
@@ -17,7 +18,7 @@ impl<T: Terms> Line<T> {
     }
 }
 
-/// What a change says of why it broke a hold, by the key the hold had.
+/// Returns the reason that `change` records for breaking the hold with the key `hold`.
 #[must_use]
 pub fn reason_of_break(change: &Change, hold: &Key) -> Option<String> {
     let (_, rest) = names::split(hold.name())?;
@@ -30,7 +31,7 @@ pub fn reason_of_break(change: &Change, hold: &Key) -> Option<String> {
     String::from_utf8(event.record.as_ref()?.value.to_vec()).ok()
 }
 
-/// A timer of a line has run out that says [`BROKEN`]: what it left word of is history by now.
+/// Handles a [`BROKEN`] timer by deleting the reason, which is in the history by now.
 pub(crate) fn forget_reason(txn: &mut Txn<'_>, family: Family, what: &[u8]) {
     txn.delete(&Key::new(family, what), Cause::Command);
 }

@@ -1,4 +1,4 @@
-//! New claims on locks: one, one in another mode, several together.
+//! Handles new lock claims: acquiring one lock, converting a hold to the other mode, and acquiring several locks.
 
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
@@ -17,9 +17,9 @@ pub(super) fn acquire(txn: &mut Txn<'_>, wanted: Acquire) -> Result<Outcome, Sto
     bounded("meta", meta.len(), 0, META_BYTES)?;
     let session = session(&attach)?;
     let (lock, view) = (Lock::new(&name), txn.view());
-    // One look tells of most locks that there is nothing to look at.
+    // Most locks have no keys at all. One lookup detects that and saves the others.
     let idle = lock.has_at_most(view, 0);
-    // Asking again is the same claim.
+    // A repeated request refers to the same claim.
     match if idle { None } else { lock.claim(view, session) } {
         Some(Claimed::Wait(_, waiter)) if !waiter.together.is_empty() => {
             return Err(Refusal::OtherClaim(name).into());
@@ -78,14 +78,14 @@ pub(super) fn acquire(txn: &mut Txn<'_>, wanted: Acquire) -> Result<Outcome, Sto
     Ok(Outcome::Waiting(place))
 }
 
-/// Change the mode of a hold: to shared at once, to exclusive once nobody else holds.
+/// Changes the mode of a hold. A downgrade to shared is immediate. An upgrade waits until there are no other holders.
 pub(super) fn convert(txn: &mut Txn<'_>, wanted: Acquire) -> Result<Outcome, StoreRefusal> {
     let Acquire { lock: name, mode, attach, owner, wait, .. } = wanted;
     let session = session(&attach)?;
     let (lock, view) = (Lock::new(&name), txn.view());
     let Some(Claimed::Hold(hold)) = lock.claim(view, session) else { return Err(Refusal::NotHolder.into()) };
     if hold.terms == mode {
-        // Whoever waits for the other mode does not want it any more.
+        // Asking for the current mode cancels a pending upgrade.
         let converts = |(key, _): &(Key, _)| lock.rank(key) == CONVERTS && txn.level() >= Level::TWO;
         if let Some((key, waiter)) = lock.waiter(view, session).filter(converts) {
             advance::leave(txn, lock, &key, &waiter);
@@ -112,12 +112,12 @@ pub(super) fn convert(txn: &mut Txn<'_>, wanted: Acquire) -> Result<Outcome, Sto
         let converted = lock.grant(txn, &mut counts, waiter);
         let converted = advance::go_on(txn, &lock, &hold, converted);
         lock.set_counts(txn, counts);
-        // Those who would have shared it wait for it now.
+        // Waiters that could have shared the lock now wait for this session, which may close a cycle.
         cycle::check(txn.view(), session)?;
         return Ok(Outcome::Held(converted));
     }
     if let Some((_, first)) = lock.first_waiter(view).filter(|(key, _)| lock.rank(key) == CONVERTS) {
-        // Each would wait for the other to stop sharing.
+        // Two upgrades would each wait for the other to release its shared hold.
         let link = |session, owner: &str| cycle::Link { session, owner: owner.into(), lock: name.clone() };
         let cycle = vec![link(session, &waiter.owner), link(first.session, &first.owner)];
         return Err(Refusal::WouldDeadlock(cycle).into());
@@ -133,7 +133,7 @@ pub(super) fn convert(txn: &mut Txn<'_>, wanted: Acquire) -> Result<Outcome, Sto
     Ok(Outcome::Waiting(waiter.place(1, others)))
 }
 
-/// All of them at once, or stand in all the lines until then.
+/// Acquires all of the locks atomically, or waits in all of their queues until that is possible.
 pub(super) fn acquire_many(txn: &mut Txn<'_>, wanted: AcquireMany) -> Result<Outcome, StoreRefusal> {
     let AcquireMany { mut locks, attach, owner, wait } = wanted;
     bounded("locks", locks.len(), 1, TOGETHER)?;
@@ -208,7 +208,7 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, wanted: AcquireMany) -> Result<Out
     Ok(Outcome::Waiting(place))
 }
 
-/// How the same claim on several locks stands, if it was made before.
+/// Returns the state of an identical earlier claim on these locks, if there is one.
 fn same_claim(
     view: View<'_>,
     locks: &[(Box<str>, Mode)],
@@ -232,7 +232,7 @@ fn same_claim(
         return Ok(None);
     }
     if let Some((name, _)) = locks.iter().find(|(name, _)| Lock::new(name).claim(view, session).is_none()) {
-        // It has some of them and not this one: what it has, it has by another claim.
+        // The session has claims on some of the locks but not on this one, so they come from a different request.
         return Err(Refusal::OtherClaim(name.clone()).into());
     }
     Ok(match super::poll_many(view, together, session) {

@@ -1,4 +1,4 @@
-//! How the line of a lock moves.
+//! Ends holds and grants locks to the waiters at the head of their queues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,35 +10,35 @@ use crate::line::Terms as _;
 use crate::line::{BLOCKERS, Counts, Part, WAIT, Waiter, decoded};
 use crate::sweep;
 
-/// Rank of one who goes from shared to exclusive, and of everybody else.
+/// Wait queue ranks: an upgrade from shared to exclusive sorts before all other waiters.
 pub(super) const CONVERTS: u8 = 0;
 pub(super) const ARRIVES: u8 = 1;
 
 impl Mode {
-    /// Whether it may hold beside holders of `held`.
+    /// Returns whether a claim in this mode can be granted while the lock is held in the mode `held`.
     pub(super) fn joins(self, held: Option<Mode>) -> bool {
         held.is_none_or(|held| self.shares(&held))
     }
 }
 
-/// The mode a lock is held in; `None` if it is free.
+/// Returns the mode in which a lock is held, or `None` if it is free.
 pub(super) fn mode(lock: &Lock, view: View<'_>) -> Option<Mode> {
     lock.first_hold(view).map(|hold| hold.terms)
 }
 
-/// Where a waiter is, with those in its way. Costs the way to the nearer end of the line.
+/// Returns a waiter's position and blockers. The cost is the distance to the nearer end of the queue.
 pub(super) fn place(lock: &Lock, view: View<'_>, key: &Key, waiter: Waiter<Mode>) -> Place {
     Place { closed_until: config::closed(lock, view), ..lock.place(view, key, waiter) }
 }
 
-/// The place of one that holds as well: not in its own way.
+/// Returns the position of a pending upgrade. The session's own hold is not listed as a blocker.
 pub(super) fn place_of_convert(lock: &Lock, view: View<'_>, key: &Key, waiter: Waiter<Mode>) -> Place {
     let mut place = place(lock, view, key, waiter);
     place.blockers.retain(|hold| hold.session != place.session);
     place
 }
 
-/// The place farther behind, with the blockers of both.
+/// Returns the position that is farther back, with the blockers of both.
 pub(super) fn farther(one: Place, other: Place) -> Place {
     let (mut place, nearer) = if other.position > one.position { (other, one) } else { (one, other) };
     place.blockers.extend(nearer.blockers);
@@ -47,13 +47,13 @@ pub(super) fn farther(one: Place, other: Place) -> Place {
     place
 }
 
-/// Grant outside of the line.
+/// Grants a claim that is not in the wait queue.
 pub(super) fn grant(txn: &mut Txn<'_>, lock: &Lock, waiter: Waiter<Mode>) -> Hold {
     let token = txn.token();
     grant_as(txn, lock, waiter, token)
 }
 
-/// The same with a token that one claim gets for several locks.
+/// Like [`grant_directly`], with a fencing token that one claim uses for several locks.
 pub(super) fn grant_as(txn: &mut Txn<'_>, lock: &Lock, waiter: Waiter<Mode>, token: Revision) -> Hold {
     if lock.has_at_most(txn.view(), 0) {
         return lock.grant_as(txn, &mut Counts::default(), waiter, token);
@@ -64,19 +64,19 @@ pub(super) fn grant_as(txn: &mut Txn<'_>, lock: &Lock, waiter: Waiter<Mode>, tok
     config::watch_over(txn, lock, hold)
 }
 
-/// End a hold that its holder gives up.
+/// Ends a hold that its holder releases, and closes the lock if its configuration requires that.
 pub(super) fn end(txn: &mut Txn<'_>, lock: &Lock, hold: &Hold, cause: Cause) -> Result<(), StoreRefusal> {
     take_away(txn, lock, hold, cause, Lock::settle_counts)?;
     config::close_after(txn, lock, hold, cause);
     Ok(())
 }
 
-/// End a hold, whatever is configured, for another to follow.
+/// Ends a hold without closing the lock, so that another hold can follow immediately.
 pub(super) fn end_now(txn: &mut Txn<'_>, lock: &Lock, hold: &Hold, cause: Cause) -> Result<(), StoreRefusal> {
     take_away(txn, lock, hold, cause, Lock::set_counts)
 }
 
-/// With the hold goes the wish to convert it.
+/// Deletes a hold and its pending upgrade, if any. `write` stores the counts.
 fn take_away(
     txn: &mut Txn<'_>,
     lock: &Lock,
@@ -94,8 +94,8 @@ fn take_away(
     Ok(())
 }
 
-/// Take a waiter out of its line, and out of all the lines it stands in for one claim; they move. Answers who holds by
-/// that.
+/// Removes a waiting claim from all of its wait queues, and grants the waiters that this unblocks. Returns the new
+/// holds.
 pub(super) fn leave(txn: &mut Txn<'_>, lock: Lock, key: &Key, waiter: &Waiter<Mode>) -> Vec<Hold> {
     let mut left = vec![lock];
     if waiter.together.is_empty() {
@@ -111,7 +111,7 @@ pub(super) fn leave(txn: &mut Txn<'_>, lock: Lock, key: &Key, waiter: &Waiter<Mo
     move_all(txn, left)
 }
 
-/// Nobody holds any more: nor does anybody want another mode.
+/// Removes the pending upgrade, if any, after all holds were broken.
 pub(super) fn forget_converting(txn: &mut Txn<'_>, lock: &Lock) {
     if let Some((key, _)) = lock.first_waiter(txn.view()).filter(|(key, _)| lock.rank(key) == CONVERTS) {
         leave_one(txn, lock, &key);
@@ -124,12 +124,13 @@ fn leave_one(txn: &mut Txn<'_>, lock: &Lock, key: &Key) {
     lock.set_counts(txn, counts);
 }
 
-/// Grant to the head of the line as long as the lock admits it; answers the new holds. Touches no other waiter.
+/// Grants waiters from the head of the queue while the lock admits them, and returns the new holds. No other waiter is
+/// touched.
 pub(super) fn advance(txn: &mut Txn<'_>, lock: Lock) -> Vec<Hold> {
     move_all(txn, vec![lock])
 }
 
-/// The same for many: a claim on several locks that is granted frees the way behind it in each of their lines.
+/// Like [`grant_waiters`], for many locks. Granting a claim on several locks can unblock each of their queues.
 fn move_all(txn: &mut Txn<'_>, mut open: Vec<Lock>) -> Vec<Hold> {
     let mut granted = Vec::new();
     while let Some(lock) = open.pop() {
@@ -146,7 +147,7 @@ fn move_one(txn: &mut Txn<'_>, lock: &Lock, granted: &mut Vec<Hold>, open: &mut 
     let mut present = mode(lock, txn.view());
     let before = granted.len();
     while let Some((key, waiter)) = lock.first_waiter(txn.view()) {
-        // The first of each line is granted by the entry that frees the lock, however many it frees.
+        // The first waiter of each queue is granted by the entry that frees the lock, however many locks it frees.
         if granted.len() > before && granted.len() >= sweep::step(txn) {
             sweep::go_on(txn, FAMILY, &lock.timer(&[WAIT]));
             break;
@@ -155,7 +156,7 @@ fn move_one(txn: &mut Txn<'_>, lock: &Lock, granted: &mut Vec<Hold>, open: &mut 
             let Some(hold) = alone(lock, txn, &waiter) else { break };
             present = Some(waiter.terms);
             txn.delete(&lock.hold_key(&hold), Cause::Command);
-            // The hold goes on in the other mode, with what it has.
+            // The hold continues in the new mode and keeps its note.
             let waiter = Waiter { meta: hold.meta.clone(), ..waiter };
             let converted = lock.grant_waiting(txn, &mut counts, &key, waiter);
             granted.push(go_on(txn, lock, &hold, converted));
@@ -167,7 +168,7 @@ fn move_one(txn: &mut Txn<'_>, lock: &Lock, granted: &mut Vec<Hold>, open: &mut 
             let hold = lock.grant_waiting(txn, &mut counts, &key, waiter);
             granted.push(config::watch_over(txn, lock, hold));
         } else {
-            // All the locks count for themselves.
+            // Each lock's counts are reread below, so write this lock's first.
             lock.set_counts(txn, counts);
             let Some(places) = at_the_head_of_all(txn.view(), &waiter) else { return };
             let token = txn.token();
@@ -188,7 +189,7 @@ fn move_one(txn: &mut Txn<'_>, lock: &Lock, granted: &mut Vec<Hold>, open: &mut 
     lock.set_counts(txn, counts);
 }
 
-/// A hold goes on as another: as often taken, and watched over from now on.
+/// Completes an upgrade. The new hold inherits the reentrancy count, and its overdue timer starts again.
 pub(super) fn go_on(txn: &mut Txn<'_>, lock: &Lock, before: &Hold, converted: Hold) -> Hold {
     config::clear_overdue(txn, lock, before);
     let converted = Hold { count: before.count, ..converted };
@@ -196,15 +197,15 @@ pub(super) fn go_on(txn: &mut Txn<'_>, lock: &Lock, before: &Hold, converted: Ho
     config::watch_over(txn, lock, converted)
 }
 
-/// The shared hold that shall become exclusive, if nobody else holds.
+/// Returns the shared hold that `waiter` wants to upgrade, if it is the only hold.
 fn alone(lock: &Lock, txn: &Txn<'_>, waiter: &Waiter<Mode>) -> Option<Hold> {
     let mut holds = lock.holds(txn.view());
     let (_, hold) = holds.next()?;
-    // One granted in this very entry stays for now: nobody would ever have seen it.
+    // A hold granted in this same entry is not upgraded yet, because no client would ever see it.
     (hold.session == waiter.session && holds.next().is_none() && !txn.is_new(hold.token)).then_some(hold)
 }
 
-/// The places of a claim on several locks, if it could be granted now.
+/// Returns the wait queue entries of a claim on several locks, if the claim can be granted now.
 pub(super) fn at_the_head_of_all(
     view: View<'_>,
     waiter: &Waiter<Mode>,
@@ -220,7 +221,7 @@ pub(super) fn at_the_head_of_all(
     waiter.together.iter().map(|name| place(name)).collect()
 }
 
-/// Sessions ended and their claims are gone: let each line close up, then move.
+/// Corrects the counts and grants the next waiters, after the store has deleted the claims of ended sessions.
 pub(super) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
     struct Gone {
         lock: Lock,
@@ -233,13 +234,13 @@ pub(super) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: C
         let gone = locks.entry(name).or_insert(Gone { lock, waiters: 0, holds: Vec::new() });
         match part {
             Part::Wait => gone.waiters += 1,
-            // What was broken before closes nothing now.
+            // A hold that was already broken does not close the lock.
             Part::Hold(token) if !gone.lock.stands(txn.view(), token) => {}
             Part::Hold(_) => gone.holds.push(decoded(&record.value)),
             Part::Other(_) => {}
         }
     }
-    // In the order of their names, first of all to be moved.
+    // Push the locks in reverse, so that they are popped and granted in name order.
     let mut left = Vec::new();
     for Gone { lock, waiters, holds } in locks.into_values().rev() {
         lock.left(txn, waiters, 0);

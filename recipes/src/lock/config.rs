@@ -1,4 +1,4 @@
-//! What is configured of a lock, and the time it is closed for.
+//! Lock configuration (`lock_delay`, `min_hold`, `max_hold`), the temporary closing of locks, and lock timers.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{Cause, ContentType, Level, Millis, Refusal as StoreRefusal, Timestamp, Txn, View};
@@ -10,17 +10,17 @@ use crate::{bounded, names, row, timer};
 
 pub(super) const CONFIG: u8 = b's';
 pub(super) const CLOSED: u8 = b'd';
-/// What a timer says at the end of the longest time of a hold.
+/// The tag of the timer that fires when a hold reaches `max_hold`.
 const OVERDUE: u8 = b'o';
 
-/// Why a lock is closed. Below level 4 only the moment was written.
+/// Why and until when a lock is closed. Below feature level 4, only the time was stored.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Closure {
     #[n(0)]
     pub until: Timestamp,
     #[n(1)]
     pub rule: Rule,
-    /// The hold whose end closed it.
+    /// The hold whose end closed the lock.
     #[n(2)]
     pub after: Hold,
 }
@@ -41,24 +41,24 @@ impl Default for Config {
     }
 }
 
-/// What is configured, if anything is.
+/// Returns the lock's configuration, if it has one.
 pub(super) fn of(lock: &Lock, view: View<'_>) -> Option<Config> {
     view.get(&lock.part(CONFIG)).map(|record| decoded(&record.value))
 }
 
-/// Until when nothing is granted.
+/// Returns the time until which the lock is closed, if it is.
 pub(super) fn closed(lock: &Lock, view: View<'_>) -> Option<Timestamp> {
     let value = &view.get(&lock.part(CLOSED))?.value;
     Some(minicbor::decode(value).unwrap_or_else(|_| decoded::<Closure>(value).until))
 }
 
-/// Why a lock is closed, if it is and that was written down.
+/// Returns why a lock is closed, if it is closed and the reason was stored.
 #[must_use]
 pub fn closure(view: View<'_>, name: &str) -> Option<Closure> {
     minicbor::decode(&view.get(&Lock::new(name).part(CLOSED))?.value).ok()
 }
 
-/// Open it before its time; true if it was closed.
+/// Reopens a closed lock early. Returns whether it was closed.
 pub(super) fn open(txn: &mut Txn<'_>, lock: &Lock) -> bool {
     let Some(until) = closed(lock, txn.view()) else { return false };
     timer::clear(txn, until, FAMILY, &lock.timer(&[CLOSED]));
@@ -87,7 +87,7 @@ pub(super) fn configure(txn: &mut Txn<'_>, name: &str, config: Config) -> Result
     Ok(Outcome::Configured(config, is_new))
 }
 
-/// Grant nothing until then, unless it is closed for longer already.
+/// Closes the lock until `until`, unless it is already closed for longer.
 fn close(txn: &mut Txn<'_>, lock: &Lock, hold: &Hold, rule: Rule, until: Timestamp) {
     let before = closed(lock, txn.view());
     if until <= txn.now() || before.is_some_and(|before| before >= until) {
@@ -103,7 +103,7 @@ fn close(txn: &mut Txn<'_>, lock: &Lock, hold: &Hold, rule: Rule, until: Timesta
     txn.put(lock.part(CLOSED), value, ContentType::Binary, None);
 }
 
-/// A hold has ended by itself: how long the lock has to be closed for it.
+/// Closes the lock as `lock_delay` and `min_hold` require, after a hold was released or its session ended.
 pub(super) fn close_after(txn: &mut Txn<'_>, lock: &Lock, hold: &Hold, cause: Cause) {
     let config = of(lock, txn.view()).unwrap_or_default();
     clear_overdue(txn, lock, hold);
@@ -116,7 +116,7 @@ pub(super) fn close_after(txn: &mut Txn<'_>, lock: &Lock, hold: &Hold, cause: Ca
     }
 }
 
-/// A hold begins: have it looked at when it has become too long.
+/// Sets the timer that marks a new hold as overdue, if the lock has a `max_hold`.
 pub(super) fn watch_over(txn: &mut Txn<'_>, lock: &Lock, hold: Hold) -> Hold {
     let Some(Config { max_hold, .. }) = of(lock, txn.view()).filter(|config| config.max_hold.0 > 0) else {
         return hold;
@@ -128,7 +128,7 @@ pub(super) fn watch_over(txn: &mut Txn<'_>, lock: &Lock, hold: Hold) -> Hold {
     hold
 }
 
-/// A hold ends: its timer with it.
+/// Cancels the overdue timer of a hold that ends.
 pub(super) fn clear_overdue(txn: &mut Txn<'_>, lock: &Lock, hold: &Hold) {
     if let Some(at) = hold.overdue_at {
         timer::clear(txn, at, FAMILY, &overdue(lock, hold));

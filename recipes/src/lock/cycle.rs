@@ -1,24 +1,25 @@
-//! Does a session wait for itself? The graph of who waits for whom, searched when it gets an edge.
+//! Deadlock detection for locks. The wait-for graph is searched for a cycle whenever it gains an edge.
 //!
-//! A session counts as one actor: it gives back what it has when all it waits for is granted. So there are two kinds of
-//! nodes, sessions and claims, and these edges:
+//! A session is treated as one actor that releases its holds once all of its waiting claims are granted. The graph has
+//! two kinds of nodes, sessions and claims, and these edges:
 //!
-//! - a session waits for each of its claims that is in line;
-//! - a claim waits for the sessions that hold one of its locks in a mode it does not join, and for the sessions that are
-//!   ahead of it in a line and want such a mode: they will hold before it does;
-//! - a claim waits for a claim on several locks ahead of it that it would join: that must be granted, and nothing more.
+//! - A session waits for each of its waiting claims.
+//! - A claim waits for the sessions that hold one of its locks in an incompatible mode. It also waits for the sessions
+//!   ahead of it in a queue that want an incompatible mode, because they will hold the lock first.
+//! - A claim waits for a compatible claim on several locks that is ahead of it. That claim only has to be granted.
 //!
-//! One that shares, ahead of another that shares, is no edge: it waits for nobody that the other does not wait for too.
+//! There is no edge between two shared claims on a single lock: the earlier one waits for nothing that the later one
+//! does not also wait for.
 //!
-//! Edges come with a claim that joins its lines, with a hold that becomes exclusive, and with one that is handed on. All
-//! of them touch one session, so a cycle that was not there before leads through it. The search goes on from the session
-//! both ways by turns, and ends when one of them has seen all: it costs the fewer of those that the session waits for and
-//! those that wait for it. Nobody waits for one that holds nothing, so most searches end where they begin.
+//! Edges are added when a claim starts to wait, when a hold becomes exclusive, and when a hold is transferred. Each of
+//! these concerns one session, so any new cycle passes through it. The search starts there, alternates between outgoing
+//! and incoming edges, and stops when either direction is exhausted. Its cost is therefore the smaller of the two
+//! reachable sets. Nothing waits for a session that holds nothing, so most searches end immediately.
 //!
-//! Not here: semaphores and elections, where nobody waits for anybody in particular.
+//! Semaphores and elections are not covered, because their waiters do not wait for a particular session.
 //!
-//! The models of the lock and of its graph (`tests/recipes/lock_model.rs`) prove it against the obvious: let everybody
-//! who waits for nothing give back everything, until all have had their turn.
+//! The lock model (`tests/recipes/lock/model.rs`) checks this against the obvious algorithm: every session that waits
+//! for nothing releases everything, until all sessions have been served.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -28,14 +29,14 @@ use minicbor::{Decode, Encode};
 use super::{FAMILY, Hold, Lock, Mode, Refusal};
 use crate::line::{Claimed, Part, Waiter, decoded};
 
-/// A session, and what it waits for.
+/// One step of a deadlock cycle: a session and the lock that it waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Link {
     #[n(0)]
     pub session: SessionId,
     #[n(1)]
     pub owner: Box<str>,
-    /// The lock it waits for. Another of the cycle holds it, or will get it first.
+    /// The lock that the session waits for. Another session in the cycle holds it or will get it first.
     #[n(2)]
     pub lock: Box<str>,
 }
@@ -43,50 +44,52 @@ pub struct Link {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Node {
     Session(SessionId),
-    /// By its session and the first of its locks.
+    /// A waiting claim, identified by its session and the first of its locks.
     Claim(SessionId, Box<str>),
 }
 
-/// The node at the other end of an edge, and the lock that the edge is about; `None` for what was looked at and is none.
+/// The target node of an edge and the lock that causes it. `None` is a candidate that turned out not to be an edge.
 type Edge = Option<(Node, Box<str>)>;
 type Edges<'a> = Box<dyn Iterator<Item = Edge> + 'a>;
 
-/// What one more edge leads to.
+/// The result of examining one more edge.
 enum Looked {
     New(Node),
-    /// What was seen before, or nowhere.
+    /// The edge leads to a node that was already visited, or is not an edge.
     Nowhere,
-    /// There is no more edge.
+    /// There are no more edges.
     Done,
 }
 
-/// One way through the graph.
+/// A breadth-first search in one direction.
 struct Search<'a> {
     edges: fn(View<'a>, &Node, &mut Read) -> Edges<'a>,
     view: View<'a>,
-    /// From where each node was reached.
+    /// The predecessor of each visited node, and the lock of the edge between them.
     seen: BTreeMap<Node, (Node, Box<str>)>,
     open: VecDeque<Node>,
-    /// The one whose edges are looked at.
+    /// The node that is being expanded, with its remaining edges.
     present: Option<(Node, Edges<'a>)>,
     read: Read,
 }
 
-/// What has been read of each line. Whoever is in the way of one is in the way of all behind it that want the same: so
-/// no place is read again for each of those, and a search costs the lines it comes through, not their squares.
+/// The parts of each wait queue that a search has already scanned.
 ///
-/// Not noted is what was read for a session that holds what it waits for, since it is not in its own way. There is at
-/// most one of those in a line.
+/// A claim that blocks one waiter also blocks all later waiters of the same mode. No entry has to be read again for
+/// each of them, so a search is linear rather than quadratic in the lengths of the queues that it visits.
+///
+/// Scans for a session that holds the lock it waits for are not recorded, because they omit that session's own claim. A
+/// queue has at most one such session.
 #[derive(Default)]
 struct Read {
     holders: BTreeSet<(Box<str>, bool)>,
-    /// By lock and whether for one that shares: up to where from the front, or down to where from the end.
+    /// Keyed by lock and by whether the mode is shared: how far the queue was scanned from its front or its end.
     waiters: BTreeMap<(Box<str>, bool), Key>,
-    /// Likewise, for claims on several locks.
+    /// The same bound for scans on behalf of claims on several locks.
     together: BTreeMap<(Box<str>, bool), Key>,
 }
 
-/// Refuse what was just done if the session now waits for itself.
+/// Rejects the current operation if it has made `session` wait for itself.
 pub(super) fn check(view: View<'_>, session: SessionId) -> Result<(), Refusal> {
     let start = Node::Session(session);
     let mut behind = Search::new(view, &start, behind);
@@ -105,7 +108,7 @@ pub(super) fn check(view: View<'_>, session: SessionId) -> Result<(), Refusal> {
     };
     let mut path: Vec<_> = ahead.back(&start, &meeting).collect();
     path.reverse();
-    // The other way the edges were followed against their direction: each lock is that of the node before it.
+    // The incoming search followed edges backwards, so each lock belongs to the preceding node.
     let mut at = &meeting;
     for (next, lock) in behind.back(&start, &meeting) {
         path.push((at, lock));
@@ -127,11 +130,11 @@ impl<'a> Search<'a> {
         Self { edges, view, seen: BTreeMap::new(), open, present, read: Read::default() }
     }
 
-    /// Look at one more edge.
+    /// Examines one more edge.
     fn step(&mut self) -> Looked {
         loop {
             let Some((from, edges)) = &mut self.present else {
-                // Only now: what those before it read is read.
+                // Create the edge iterator only now, when the scans of all earlier nodes are complete.
                 let Some(node) = self.open.pop_front() else { return Looked::Done };
                 let edges = (self.edges)(self.view, &node, &mut self.read);
                 self.present = Some((node, edges));
@@ -150,14 +153,14 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The nodes from where one was reached back to the start, each with the lock of the edge.
+    /// Returns the nodes on the path from `from` back to the start, each with the lock of its edge.
     fn back<'s>(&'s self, start: &'s Node, from: &'s Node) -> impl Iterator<Item = (&'s Node, &'s str)> {
         let before = |node: &Node| self.seen.get(node).map(|(node, lock)| (node, &**lock));
         std::iter::successors(before(from), move |(node, _)| if *node == start { None } else { before(node) })
     }
 }
 
-/// Whom a node waits for.
+/// Returns the nodes that `node` waits for.
 fn ahead<'a>(view: View<'a>, node: &Node, read: &mut Read) -> Edges<'a> {
     let (session, first) = match node {
         Node::Session(session) => {
@@ -199,7 +202,7 @@ fn ahead<'a>(view: View<'a>, node: &Node, read: &mut Read) -> Edges<'a> {
     Box::new(edges.into_iter().flatten())
 }
 
-/// Who waits for a node.
+/// Returns the nodes that wait for `node`.
 fn behind<'a>(view: View<'a>, node: &Node, read: &mut Read) -> Edges<'a> {
     let mut edges: Vec<Edges<'a>> = Vec::new();
     let (session, first) = match node {
@@ -208,7 +211,7 @@ fn behind<'a>(view: View<'a>, node: &Node, read: &mut Read) -> Edges<'a> {
             for (name, claim) in
                 view.attached_under(session, &[FAMILY.0]).filter_map(move |key| claim(view, key))
             {
-                // To have looked at a claim is a step of its own.
+                // Examining a claim counts as one step, even if it yields no edge.
                 edges.push(Box::new(std::iter::once(None)));
                 let (mode, place) = match claim {
                     Claim::Holds(hold) => (hold.terms, None),
@@ -243,7 +246,7 @@ enum Claim<'a> {
     Waits(&'a Key, Waiter<Mode>),
 }
 
-/// What a session's key on a lock is, and the name of the lock.
+/// Decodes a session's lock key into the lock's name and the claim.
 fn claim<'a>(view: View<'a>, key: &'a Key) -> Option<(String, Claim<'a>)> {
     let (lock, name, part) = Lock::of(key)?;
     let value = &view.get(key)?.value;
@@ -255,7 +258,7 @@ fn claim<'a>(view: View<'a>, key: &'a Key) -> Option<(String, Claim<'a>)> {
     }
 }
 
-/// The places of a claim that waits, one in each of its lines.
+/// Returns the entries of a waiting claim, one in each of its wait queues.
 fn places<'a>(
     view: View<'a>,
     session: SessionId,
@@ -272,7 +275,7 @@ fn places<'a>(
     })
 }
 
-/// Who waits for a lock, or who does behind a place, the last one first; as far as it is not known for this mode.
+/// Returns a lock's waiters after `place` (all, if `None`), last first. Skips those already scanned for this mode.
 fn behind_in<'a>(
     view: View<'a>,
     name: &str,
@@ -290,7 +293,7 @@ fn behind_in<'a>(
 }
 
 impl Waiter<Mode> {
-    /// The node of its claim, if it is in the line of this lock.
+    /// Returns the graph node of this claim, which waits in the queue of `lock`.
     fn node(&self, lock: &str) -> Node {
         Node::Claim(self.session, self.together.first().map_or_else(|| lock.into(), Clone::clone))
     }

@@ -1,4 +1,4 @@
-//! What a lock is asked, and what it answers.
+//! The operations, outcomes and rejections of locks.
 
 use coracle_store::command::Attach;
 use coracle_store::{Millis, Revision, SessionId, Timestamp};
@@ -20,35 +20,36 @@ pub enum Mode {
 pub enum Operation {
     #[n(0)]
     Acquire(#[n(0)] Acquire),
-    /// Give up the hold, or leave the line. Idempotent only through the idempotency key: not holding is a refusal.
+    /// Releases the hold or leaves the wait queue. Rejected if the session has no claim, so a retry is only idempotent
+    /// with an idempotency key.
     #[n(1)]
     Release(#[n(0)] Claim),
-    /// Leave the line if still waiting; nothing if already holding or gone. Sent by the server when a caller that did
-    /// not ask to keep its place went away or ran out of time.
+    /// Leaves the wait queue if the session is still waiting, and does nothing otherwise. The server sends this when a
+    /// caller that did not ask to keep its position disconnects or times out.
     #[n(2)]
     Withdraw(#[n(0)] Claim),
-    /// Hand the hold to another living session: new token, same mode, ahead of the line.
+    /// Transfers the hold to another live session, ahead of all waiters. The mode is kept and the token is new.
     #[n(3)]
     Transfer(#[n(0)] Claim, #[n(1)] SessionId),
-    /// Operator: end every hold of the lock; the line moves up. The broken tokens are dead at once.
+    /// Ends every hold of the lock and grants the next waiters. The broken tokens are invalid at once. For operators.
     #[n(4)]
     Break(#[n(0)] Box<str>, #[n(1)] Box<str>),
-    /// Several locks or none of them.
+    /// Acquires several locks atomically.
     #[n(5)]
     AcquireMany(#[n(0)] AcquireMany),
-    /// For the holds that begin from now on; the default forgets the configuration.
+    /// Sets the configuration for holds that start from now on. Setting the default deletes the configuration.
     #[n(6)]
     Configure(#[n(0)] Box<str>, #[n(1)] Config),
 }
 
-/// One session's claim on one lock.
+/// Identifies one session's claim on one lock.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Claim {
     #[n(0)]
     pub lock: Box<str>,
     #[n(1)]
     pub session: SessionId,
-    /// If given, the token must be the current one of that session's hold.
+    /// If set, this must be the fencing token of the session's current hold.
     #[n(2)]
     pub token: Option<Revision>,
 }
@@ -63,28 +64,28 @@ pub struct Acquire {
     /// `Session` or `Private`.
     #[n(2)]
     pub attach: Attach,
-    /// Who, for people and blockers lists; may be empty.
+    /// Identifies the client in listings and lists of blockers. May be empty.
     #[n(3)]
     pub owner: Box<str>,
-    /// The `note` of the API: what the claim says of itself, at most 4 KiB, may be empty.
+    /// The `note` of the API: a free-form description of the claim. At most 4 KiB, and may be empty.
     #[n(4)]
     pub meta: Box<str>,
-    /// Join the line if it is not free. Otherwise the answer is a refusal and nothing changed. A session that is in
-    /// line already is answered its place either way.
+    /// Whether to join the wait queue if the lock is not free. If false, the request is rejected and changes nothing. A
+    /// session that is already waiting gets its position in either case.
     #[n(5)]
     pub wait: bool,
-    /// If the session and owner hold it already, count one more: so many releases end the hold.
+    /// If this session and owner already hold the lock, increments the number of releases needed to end the hold.
     #[n(6)]
     pub reentrant: bool,
-    /// Change the hold that the session has in the other mode. To shared: at once, and the token stays. To exclusive:
-    /// once nobody else holds, ahead of the line.
+    /// Converts the session's hold from the other mode. A downgrade to shared is immediate and keeps the token. An
+    /// upgrade to exclusive waits, ahead of all other waiters, until there are no other holders.
     #[n(7)]
     pub convert: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct AcquireMany {
-    /// 1..=[`TOGETHER`] different locks.
+    /// 1..=[`MAX_LOCKS_PER_CLAIM`] distinct locks.
     #[n(0)]
     pub locks: Vec<(Box<str>, Mode)>,
     #[n(1)]
@@ -95,63 +96,64 @@ pub struct AcquireMany {
     pub wait: bool,
 }
 
-/// How long a lock is closed, and how long its holds are.
+/// The timing rules of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Config {
-    /// After the session of a holder has expired nothing is granted for so long; at most [`DELAY_MS`].
+    /// After a holder's session expires, nothing is granted for this long. At most [`MAX_LOCK_DELAY_MS`].
     #[n(0)]
     pub lock_delay: Millis,
-    /// After an exclusive hold that was shorter nothing is granted until it would have been so long.
+    /// After an exclusive hold ends, nothing is granted until this long after the hold started.
     #[n(1)]
     pub min_hold: Millis,
-    /// A hold that lasts longer is reported as overdue. It stays.
+    /// A hold that lasts longer than this is reported as overdue, but is not ended.
     #[n(2)]
     pub max_hold: Millis,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// The session holds the lock. Repeating an acquire of a held lock answers the same token.
+    /// The session holds the lock. Repeating the acquire returns the same token.
     #[n(0)]
     Held(#[n(0)] Hold),
-    /// In line. The place belongs to the session: ask again (any node) or watch until it moves.
+    /// The claim is waiting. Its position belongs to the session: repeat the request on any node, or watch for a
+    /// change.
     #[n(1)]
     Waiting(#[n(0)] Place),
-    /// Released, withdrawn, transferred or broken: who holds it now because of that.
+    /// The result of a release, withdrawal, transfer or break: the holds that ended, and those granted as a result.
     #[n(2)]
     Freed(#[n(0)] Vec<Hold>, #[n(1)] Vec<Hold>),
-    /// One release of several: the hold goes on.
+    /// A reentrant hold was released once and continues.
     #[n(3)]
     StillHeld(#[n(0)] Hold),
-    /// All of them, in the order of their names.
+    /// The holds on all requested locks, in name order.
     #[n(4)]
     HeldMany(#[n(0)] Vec<(Box<str>, Hold)>),
-    /// The configuration, and true if there was none before.
+    /// The configuration, and whether the lock had none before.
     #[n(5)]
     Configured(#[n(0)] Config, #[n(1)] bool),
-    /// Broken, and more than are named: the first of those who held, and who holds now because of that.
+    /// A break ended more holds than a reply lists. Contains the first of them, and the holds granted as a result.
     #[n(6)]
     BrokenMany(#[n(0)] Vec<Hold>, #[n(1)] Vec<Hold>),
 }
 
-/// A granted claim. `Freed(ended, granted)` lists both sides.
+/// A granted claim on a lock.
 pub type Hold = line::Hold<Mode>;
-/// A place in the line of a lock; of a claim on several, in the line in which it is farthest behind.
+/// A position in a lock's wait queue. For a claim on several locks, this is the position that is farthest back.
 pub type Place = line::Place<Mode>;
-/// Is it my turn yet?
+/// Whether a claim on one lock is granted, waiting or gone.
 pub type Turn = crate::Turn<Hold, Place>;
-/// Is it my turn yet, for several locks together?
+/// Whether a claim on several locks is granted, waiting or gone.
 pub type TurnOfMany = crate::Turn<Vec<(Box<str>, Hold)>, Place>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Refusal {
-    /// Not free, and the caller did not want to wait: the holders in the way (at most 16) and the number waiting.
+    /// The lock is not free and the caller did not ask to wait. Contains up to 16 blockers and the number of waiters.
     #[n(0)]
     Held(#[n(0)] Vec<Hold>, #[n(1)] u64),
-    /// The session (with that token) does not hold the lock.
+    /// The session does not hold the lock, or not with that token.
     #[n(1)]
     NotHolder,
-    /// `If-Held`: the token is not the current one; the newest current token, if anybody holds the lock.
+    /// `If-Held` failed because the token is not current. Contains the newest current token, if the lock is held.
     #[n(2)]
     FenceStale(#[n(0)] Option<Revision>),
     /// The session already holds or waits for the lock in the other mode.
@@ -159,20 +161,20 @@ pub enum Refusal {
     ModeMismatch(#[n(0)] Mode),
     #[n(4)]
     TooManyWaiters(#[n(0)] u64),
-    /// No such lock is held or waited for (break).
+    /// A break found nothing to break.
     #[n(5)]
     NotFound,
-    /// Nobody holds it, and nothing is granted until then; the number waiting.
+    /// The lock is free but closed. Contains the time at which it reopens and the number of waiters.
     #[n(6)]
     Closed(#[n(0)] Timestamp, #[n(1)] u64),
-    /// To wait, or to hold what was handed on, would close this cycle: each waits for a lock that the next one holds or
-    /// will get before it.
+    /// Waiting, or accepting a transferred hold, would complete this cycle. Each session waits for a lock that the next
+    /// one holds or will get first.
     #[n(7)]
     WouldDeadlock(#[n(0)] Vec<Link>),
-    /// The session has a claim on this lock already, and it is none that fits.
+    /// The session already has a different claim on this lock.
     #[n(8)]
     OtherClaim(#[n(0)] Box<str>),
-    /// Of [`crate::Condition::Stored`].
+    /// [`crate::Condition::Exists`] failed because the object does not exist.
     #[n(9)]
     Gone,
 }

@@ -1,4 +1,4 @@
-//! For operators: remove, purge, configure, pause, transfer.
+//! Administrative queue operations: remove, purge, configure, pause and transfer.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{Key, Refusal as StoreRefusal, Revision, SessionId, Txn};
@@ -20,7 +20,8 @@ pub(super) fn remove(txn: &mut Txn<'_>, queue: &str, id: MessageId) -> Result<Ou
     Ok(Outcome::Moved(1, false))
 }
 
-/// Dedup ids stay: what was sent before the purge is not sent again after it.
+/// Removes one batch of messages. Dedup IDs are kept, so a send from before the purge is still recognized as a
+/// duplicate.
 pub(super) fn purge(
     txn: &mut Txn<'_>,
     queue: &str,
@@ -102,7 +103,8 @@ pub(super) fn configure(
     Ok(Outcome::Configured(fresh))
 }
 
-/// Messages of one kind of queue stand where another would not look, and a released generation goes on as it began.
+/// Rejects a configuration change that the current contents do not allow. Barrier queues store messages differently
+/// from other kinds, and a released generation must finish in the delivery mode in which it started.
 fn turn_into(desk: &Desk<'_, '_>, config: &Config) -> Result<(), StoreRefusal> {
     let how = |config: &Config| config.barrier.as_ref().map(|barrier| (barrier.delivery, barrier.strict));
     let kind =
@@ -152,7 +154,7 @@ fn check_barrier(barrier: &Barrier) -> Result<(), StoreRefusal> {
         names.iter().try_for_each(|name| bounded(what, name.len(), 1, NAME_BYTES))?;
     }
     barrier.deadline.map_or(Ok(()), |deadline| super::span("deadline", deadline.after, 1))?;
-    // What everybody gets ends for nobody in particular.
+    // Broadcast items are not settled individually, so there is no order to enforce and no end to finalize.
     if barrier.delivery == HandOut::Broadcast && (barrier.finalizer.is_some() || barrier.strict) {
         return Err(
             Refusal::WrongKind(Kind::Barrier, "strict and finalizer with delivery=broadcast".into()).into()
@@ -183,7 +185,7 @@ pub(super) fn pause(txn: &mut Txn<'_>, queue: &str, paused: bool) -> Result<Outc
     Ok(Outcome::Done)
 }
 
-/// What the former consumer has in flight returns uncounted.
+/// Makes `to` the active consumer. The previous consumer's in-flight messages are requeued without counting a failure.
 pub(super) fn transfer(
     txn: &mut Txn<'_>,
     queue: &str,

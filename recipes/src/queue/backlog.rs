@@ -1,4 +1,4 @@
-//! How much waits in a queue and since when: three rows, whatever the queue has.
+//! Reads a queue's depth and the age of its oldest message. This costs three lookups, regardless of the queue's size.
 
 use coracle_store::{Timestamp, View};
 
@@ -6,7 +6,7 @@ use super::keys::Keys;
 use super::state::{Body, Head};
 use super::{decoded, look};
 
-/// The numbers of [`Statistics`](super::Statistics) that are about messages.
+/// The message counts of [`Statistics`](super::Statistics).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Backlog {
     pub ready: u64,
@@ -14,14 +14,14 @@ pub struct Backlog {
     delayed: u64,
     in_flight: u64,
     held: u64,
-    /// Messages that were removed with neither an acknowledgement nor a dead letter.
+    /// The number of messages that were removed without being acknowledged or dead-lettered.
     pub dropped: u64,
-    /// When the oldest message that is still there was sent.
+    /// When the oldest remaining message was sent.
     pub oldest: Option<Timestamp>,
 }
 
 impl Backlog {
-    /// Messages in each state, by the word that the API has for it.
+    /// Returns the number of messages in each state, with the state's name in the API.
     #[must_use]
     pub fn states(&self) -> [(&'static str, u64); 5] {
         [
@@ -34,7 +34,7 @@ impl Backlog {
     }
 }
 
-/// `None` where [`read`](super::read) shows no queue.
+/// Reads a queue's backlog. Returns `None` in the same cases as [`read`](super::read()).
 #[must_use]
 pub fn backlog(view: View<'_>, queue: &str) -> Option<Backlog> {
     let keys = Keys::of_queue(view, queue);

@@ -1,21 +1,22 @@
-//! Barrier queues: items wait until a condition holds, then all of them are worked on, in order.
+//! Barrier queues, which hold items until a condition is met and then deliver all of them in order.
 //!
-//! Items gather in a *generation*. The entry that makes the condition true releases the generation: at one revision,
-//! with the ordinals 0..n-1 in the order of arrival; whatever comes later belongs to the next one. A generation is
-//! filling → released → draining → done, or broken. Released ones are drained one after the other.
+//! Items accumulate in a *generation*. The entry that makes the condition true releases the generation at one revision,
+//! and its items get the ordinals 0..n-1 in arrival order. Later items belong to the next generation. A generation goes
+//! from filling to released, draining and done, unless it is broken. Released generations are drained one after
+//! another.
 //!
-//! The items of a generation stand in one *slot* of the ready messages, so that a release moves a mark and touches no
-//! item ([`Desk::release`]). An item that withdraws before the release leaves a hole in the count of arrivals; the
-//! ordinal of another is the number of arrivals before it without the holes ([`ordinal`]).
+//! The items of a generation occupy one *slot* of the ready keys, so a release only moves a pointer and touches no item
+//! ([`QueueTxn::release`]). An item that is withdrawn before the release leaves a *hole* in the arrival numbers. An
+//! item's ordinal is the number of earlier arrivals minus the holes among them ([`ordinal`]).
 //!
-//! | key, after the name | value | |
+//! | Key after the name | Value | Notes |
 //! |---|---|---|
-//! | `n` slot | the [`Generation`] | from the first arrival until it is done |
-//! | `m` slot | | written by the release: what those who wait for it watch |
-//! | `y` slot, id | the message | an item that its producer named |
-//! | `e` id | | an id that `contains` waits for |
-//! | `i` | what the finalizer says | if configured |
-//! | `x` slot, block | bits | holes among 1024 arrivals |
+//! | `n` slot | [`Generation`] | From the first arrival until the generation is done |
+//! | `m` slot | empty | Written by the release. Clients that wait for the release watch it |
+//! | `y` slot, ID | the message ID | An item that its producer named |
+//! | `e` ID | empty | An ID that `contains` waits for |
+//! | `i` | the finalizer's content | Only if a finalizer is configured |
+//! | `x` slot, block | a bitmap | The holes among 1,024 arrivals |
 
 use coracle_store::{ContentType, Millis, Revision, Timestamp, Value, View};
 use minicbor::{Decode, Encode};
@@ -24,85 +25,86 @@ use super::Header;
 use super::desk::Desk;
 use super::keys::Keys;
 
-/// Items of one generation.
+/// Maximum number of items in one generation.
 pub const ITEMS: u64 = 100_000;
-/// Ids that `contains` may wait for.
+/// Maximum number of IDs in `contains`.
 pub const DECLARED: usize = 1_000;
-/// Ids in `absent`, and names in `signals`.
+/// Maximum number of IDs in `absent`, and of names in `signals`.
 pub const NAMED: usize = 16;
-/// Bytes of what a finalizer says.
+/// Maximum size of a finalizer's value, in bytes.
 pub const FINALIZER_BYTES: usize = 64 * 1024;
-/// Arrivals whose holes share a key.
+/// The number of arrivals covered by one bitmap of holes.
 const BLOCK: u64 = 1024;
 
-/// When a generation is released, and how it is delivered. Without any condition only `open` and the deadline do.
+/// When a generation is released, and how it is delivered. Without a condition, only `open` or the deadline releases
+/// it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Barrier {
-    /// One condition is enough; otherwise all must hold.
+    /// If true, one condition is enough. Otherwise all must be met.
     #[n(0)]
     pub any: bool,
-    /// So many items.
+    /// Condition: the generation has at least this many items.
     #[n(1)]
     pub size: Option<u64>,
-    /// All of these ids are there.
+    /// Condition: the generation has items with all of these IDs.
     #[n(2)]
     pub contains: Vec<Box<str>>,
-    /// None of these ids is there.
+    /// Condition: the generation has no item with any of these IDs.
     #[n(3)]
     pub absent: Vec<Box<str>>,
-    /// Each was signalled in this generation.
+    /// Condition: each of these signals was sent in this generation.
     #[n(4)]
     pub signals: Vec<Box<str>>,
     #[n(5)]
     pub deadline: Option<Deadline>,
     #[n(6)]
     pub delivery: HandOut,
-    /// The next item only after the one before is settled.
+    /// Whether an item is delivered only after the previous one is settled.
     #[n(7)]
     pub strict: bool,
     #[n(8)]
     pub finalizer: Option<Finalizer>,
-    /// What becomes of the items of a broken generation.
+    /// What happens to the items of a broken generation.
     #[n(9)]
     pub on_break: OnBreak,
-    /// Whose holder alone may signal, open and break.
+    /// If set, only the holder of this lock or the leader of this election may signal, open and break.
     #[n(10)]
     pub guard: Option<Authority>,
 }
 
-/// Counted from the first item of the generation.
+/// A time limit for a generation, measured from its first item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Deadline {
     #[n(0)]
     pub after: Millis,
-    /// Break the generation; otherwise release what there is.
+    /// If true, the deadline breaks the generation. Otherwise it releases the items that have arrived.
     #[n(1)]
     pub breaks: bool,
 }
 
-/// Who gets the items of a released generation.
+/// How the items of a released generation are delivered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum HandOut {
-    /// Receivers, one message after the other.
+    /// Receivers get the items one message at a time.
     #[default]
     #[n(0)]
     Work,
-    /// One receiver, all of them: the message it gets stands for the generation.
+    /// One receiver gets a single message that represents the whole generation.
     #[n(1)]
     Batch,
-    /// Each producer its own, with its ordinal.
+    /// Each producer gets its own item, with its ordinal.
     #[n(2)]
     Own,
-    /// Everybody who asks, all of them, until the next generation is released.
+    /// Any client can read all items, until the next generation is released.
     #[n(3)]
     Broadcast,
 }
 
-/// A message that follows the last item.
+/// A message that is delivered after the last item of a generation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Finalizer {
-    /// `None` is the counts, as JSON.
+    /// The message's value. If `None`, it is the generation's counts as JSON.
     #[n(0)]
     pub value: Option<Value>,
     #[n(1)]
@@ -112,7 +114,7 @@ pub struct Finalizer {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum OnBreak {
-    /// They belong to the next generation.
+    /// The items move to the next generation.
     #[default]
     #[n(0)]
     CarryOver,
@@ -130,12 +132,12 @@ pub enum Authority {
     Election(#[n(0)] Box<str>),
 }
 
-/// What a control program does with the generation that fills.
+/// A control operation on the generation that is filling.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Control {
     #[n(0)]
     pub queue: Box<str>,
-    /// Of the guard, where one is configured.
+    /// The fencing token of the guard, if the queue has one.
     #[n(1)]
     pub token: Option<Revision>,
     #[n(2)]
@@ -146,54 +148,54 @@ pub struct Control {
 pub enum Act {
     #[n(0)]
     Signal(#[n(0)] Box<str>),
-    /// Release now, whatever the conditions say; nothing if there is no item.
+    /// Releases the generation now, regardless of the conditions. Does nothing if it has no items.
     #[n(1)]
     Open,
-    /// Break with a reason; the items as configured, or as said here.
+    /// Breaks the generation with a reason. The second field overrides the configured `on_break`.
     #[n(2)]
     Break(#[n(0)] Box<str>, #[n(1)] Option<OnBreak>),
 }
 
-/// A generation, from its first arrival (or signal) until it is done.
+/// The state of a generation, stored from its first arrival or signal until it is done.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Generation {
-    /// 1 is the first.
+    /// The generation's number, starting at 1.
     #[n(0)]
     pub number: u64,
     #[n(1)]
     pub stage: Stage,
-    /// Items that have arrived, also those that withdrew since.
+    /// The number of items that have arrived, including those that were later withdrawn.
     #[n(2)]
     pub arrivals: u64,
-    /// Items that are there and not settled.
+    /// The number of items that are present and not settled.
     #[n(3)]
     pub live: u64,
-    /// Declared ids that are not there.
+    /// The number of IDs in `contains` that have not arrived.
     #[n(4)]
     pub missing: u64,
-    /// Names that were signalled.
+    /// The signals that have been sent.
     #[n(5)]
     pub signals: Vec<Box<str>>,
-    /// Arrival of the first item.
+    /// When the first item arrived.
     #[n(6)]
     pub since: Option<Timestamp>,
-    /// A timer stands there.
+    /// When the deadline timer fires.
     #[n(7)]
     pub deadline: Option<Timestamp>,
-    /// When it was released.
+    /// Set once the generation is released.
     #[n(8)]
     pub released: Option<Released>,
     #[n(9)]
     pub acked: u64,
     #[n(10)]
     pub dead: u64,
-    /// Deleted, expired, or lost with their producer after the release.
+    /// The number of items that were deleted, expired or lost with their producer after the release.
     #[n(11)]
     pub dropped: u64,
-    /// The finalizer is on its way.
+    /// Whether the finalizer has been sent and is not yet settled.
     #[n(12)]
     pub finalizing: bool,
-    /// Why the generation before, which carried over into this one, was broken.
+    /// If the previous generation was broken and carried over into this one, the reason.
     #[n(13)]
     pub broken: Option<Box<str>>,
 }
@@ -205,18 +207,18 @@ pub enum Stage {
     Filling,
     #[n(1)]
     Released,
-    /// Its items are taken out, a slice an entry.
+    /// The items are being removed, one batch per entry.
     #[n(2)]
     Sweeping(#[n(0)] Sweep),
 }
 
-/// What is said of items that are swept out.
+/// How the items that a sweep removes are accounted for.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Sweep {
-    /// Acknowledged together.
+    /// They were acknowledged as a batch.
     #[n(0)]
     Acked,
-    /// To the dead letters, for this reason.
+    /// They are dead-lettered with this reason.
     #[n(1)]
     Dead(#[n(0)] Box<str>),
     #[n(2)]
@@ -229,10 +231,10 @@ pub struct Released {
     pub revision: Revision,
     #[n(1)]
     pub at: Timestamp,
-    /// Items: the ordinals are below it.
+    /// The number of items at the release. All ordinals are less than this.
     #[n(2)]
     pub size: u64,
-    /// `condition`, `open` or `deadline`.
+    /// What caused the release: `condition`, `open` or `deadline`.
     #[n(3)]
     pub cause: Box<str>,
 }
@@ -246,13 +248,13 @@ pub(super) enum End {
 }
 
 impl Barrier {
-    /// What the configuration's key holds: the long parts have keys of their own.
+    /// Returns the part that is stored in the configuration key. `contains` and `finalizer` have their own keys.
     pub(super) fn short(&self) -> Self {
         Self { contains: Vec::new(), finalizer: None, ..self.clone() }
     }
 }
 
-/// Which of 0..n-1 an item is: the arrivals before it without the holes. Costs a look-up for 1024 arrivals.
+/// Returns an item's ordinal: the number of earlier arrivals minus the holes. Costs one lookup per 1,024 arrivals.
 pub(super) fn ordinal(view: View<'_>, keys: &Keys, slot: u64, arrival: u64) -> u64 {
     let (block, bit) = (arrival / BLOCK, arrival % BLOCK);
     let mut holes = 0;
@@ -268,7 +270,7 @@ pub(super) fn ordinal(view: View<'_>, keys: &Keys, slot: u64, arrival: u64) -> u
     arrival - holes
 }
 
-/// Bits that are set below `upto`.
+/// Counts the set bits below the index `upto`.
 fn ones(bits: &[u8], upto: u64) -> u64 {
     let upto = usize::try_from(upto).unwrap_or(0);
     let whole: u32 = bits[..upto / 8].iter().map(|byte| byte.count_ones()).sum();
@@ -277,7 +279,7 @@ fn ones(bits: &[u8], upto: u64) -> u64 {
 }
 
 impl Desk<'_, '_> {
-    /// An item left before the release.
+    /// Records that the item with this arrival number was withdrawn before the release.
     pub fn dig(&mut self, slot: u64, arrival: u64) {
         let key = self.keys.holes(slot, arrival / BLOCK);
         let bytes = usize::try_from(BLOCK / 8).unwrap_or(0);
@@ -287,7 +289,7 @@ impl Desk<'_, '_> {
         self.put(key, bits.into());
     }
 
-    /// Forget a slot's holes.
+    /// Deletes the holes of a slot.
     pub fn fill_holes(&mut self, slot: u64) {
         let view = self.txn.view();
         let keys: Vec<_> = view.under(self.keys.all_holes(slot)).map(|(key, _)| key.clone()).collect();
@@ -297,7 +299,7 @@ impl Desk<'_, '_> {
     }
 }
 
-/// The counts of a generation, for its finalizer.
+/// Returns a generation's counts as headers and as JSON, for its finalizer or batch message.
 pub(super) fn counts(generation: &Generation) -> ([Header; 5], String) {
     let size = generation.released.as_ref().map_or(0, |released| released.size);
     let numbers = [

@@ -1,4 +1,4 @@
-//! What decides on a generation: conditions, control programs, a new configuration.
+//! Decides when a barrier queue releases a generation: by its conditions, a control operation or a new configuration.
 
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{Cause, Flaw, Refusal as StoreRefusal, Revision, Txn, Value};
@@ -50,7 +50,7 @@ pub(super) fn control(txn: &mut Txn<'_>, wanted: Control) -> Result<Outcome, Sto
     Ok(Outcome::Controlled(number, released, count))
 }
 
-/// Only the holder of the configured claim controls the queue.
+/// Checks that the caller holds the queue's guard, if it has one.
 fn may(desk: &Desk<'_, '_>, guard: Option<&Authority>, token: Option<Revision>) -> Result<(), StoreRefusal> {
     let view = desk.txn.view();
     let (claim, checked) = match guard {
@@ -69,7 +69,7 @@ fn may(desk: &Desk<'_, '_>, guard: Option<&Authority>, token: Option<Revision>) 
 }
 
 impl Desk<'_, '_> {
-    /// Release the generation that fills if its condition holds.
+    /// Releases the filling generation if its condition is met.
     pub fn evaluate(&mut self) {
         let slot = self.head.filling;
         let Some(generation) = self.known_generation(slot) else { return };
@@ -98,13 +98,13 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Whether all generations but the one that fills are done.
+    /// Returns whether all generations except the filling one are done.
     pub fn at_rest(&self) -> bool {
         let mut generations = self.txn.view().under(self.keys.generations());
         generations.all(|(_, record)| decoded::<Generation>(&record.value).stage == Stage::Filling)
     }
 
-    /// The long parts of a barrier's configuration, and what follows from them for the generation that fills.
+    /// Stores the large fields of a barrier configuration, and updates the filling generation to match.
     pub fn set_barrier(&mut self, barrier: Option<&Barrier>) -> Result<(), StoreRefusal> {
         let before: Vec<_> =
             self.txn.view().under(self.keys.all_declared()).map(|(key, _)| key.clone()).collect();

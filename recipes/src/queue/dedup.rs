@@ -1,4 +1,4 @@
-//! Sends with a `dedup_id`: each is known for the queue's window, also when its message is settled long since.
+//! Deduplicates sends. A `dedup_id` is remembered for the queue's window, even after its message is settled.
 
 use coracle_store::{Cause, Timestamp, Txn};
 use minicbor::{Decode, Encode};
@@ -8,10 +8,10 @@ use super::keys::MessageId;
 use super::{decoded, encoded, time};
 use crate::names;
 
-/// No send has this id: what was sent before its message is forgotten.
+/// A reserved dedup ID that no send can use. Its record invalidates all dedup IDs from earlier revisions.
 const ALL: &str = "";
 
-/// A send within its window.
+/// The record of a send within its deduplication window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 struct Duplicate {
     #[n(0)]
@@ -21,7 +21,7 @@ struct Duplicate {
 }
 
 impl Desk<'_, '_> {
-    /// The message of that dedup id, sent within the window.
+    /// Returns the message that was sent with this dedup ID within the window, if any.
     pub fn duplicate_of(&self, dedup_id: &str) -> Option<MessageId> {
         let known = self.remembered(dedup_id)?;
         let is_forgotten =
@@ -35,7 +35,7 @@ impl Desk<'_, '_> {
         self.put(self.keys.dedup(dedup_id), encoded(Duplicate { id, until }));
     }
 
-    /// The queue is deleted: whoever sends to one of that name later sends something new.
+    /// Invalidates all dedup IDs when the queue is deleted, so that later sends to the same name are not duplicates.
     pub fn forget_sends(&mut self) {
         if self.txn.view().front(self.keys.dedups()).next().is_some() {
             self.remember(ALL, MessageId { revision: self.txn.revision(), number: 0 });
@@ -47,7 +47,7 @@ impl Desk<'_, '_> {
     }
 }
 
-/// A window may be over.
+/// Deletes a dedup record if its window has ended.
 pub(super) fn end_window(txn: &mut Txn<'_>, queue: &str, dedup_id: &[u8]) {
     let Some((dedup_id, _)) = names::split(dedup_id) else { return };
     let mut desk = Desk::open(txn, queue);
@@ -55,7 +55,7 @@ pub(super) fn end_window(txn: &mut Txn<'_>, queue: &str, dedup_id: &[u8]) {
         return;
     };
     if dedup_id == ALL && desk.txn.view().front(desk.keys.dedups()).nth(1).is_some() {
-        // They may be older, with a longer window.
+        // Keep the marker, because the remaining records may be older and have a longer window.
         return desk.remember(ALL, known.id);
     }
     desk.txn.delete(&desk.keys.dedup(&dedup_id), Cause::Command);

@@ -1,4 +1,7 @@
-//! Deleting a queue: at once for everybody, however much is in it; what it had is cleared away by the entries that follow.
+//! Deletes a queue. The deletion takes effect immediately, regardless of the queue's size.
+//!
+//! If one entry cannot remove all keys, the queue starts a new *incarnation*, whose messages have a different key
+//! prefix. Later entries remove the keys of the old incarnation.
 
 use coracle_store::{Cause, Record, Refusal as StoreRefusal, Txn};
 
@@ -30,11 +33,11 @@ pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRef
 }
 
 impl Desk<'_, '_> {
-    /// Nothing is in the queue any more.
+    /// Empties the queue, and starts a new incarnation if this entry cannot remove all keys.
     fn begin_life(&mut self) {
         let former = self.keys.life;
         if !self.clear(former) {
-            // Greater than any before it, also in this entry.
+            // The number must exceed all earlier ones, including any from this same entry.
             let life = self.txn.revision().0.max(former.unwrap_or(0) + 1);
             self.head.clearing = Some(self.head.clearing.unwrap_or(0) + 1);
             (self.keys.life, self.head.life) = (Some(life), Some(life));
@@ -47,7 +50,7 @@ impl Desk<'_, '_> {
         self.head = Head { waiting, configured, life, clearing, ..Head::default() };
     }
 
-    /// Go on clearing away what a former life has left.
+    /// Removes the next batch of keys of an old incarnation.
     pub fn clear_on(&mut self, life: Option<u64>) {
         if self.clear(life) {
             self.head.clearing = self.head.clearing.map(|lives| lives - 1).filter(|lives| *lives > 0);
@@ -56,7 +59,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Clear away as much as an entry may; true if nothing is left.
+    /// Removes as many of an incarnation's keys as the entry's budget allows. Returns whether none are left.
     fn clear(&mut self, life: Option<u64>) -> bool {
         let keys = self.keys.of_life(life);
         for part in CONTENTS {
@@ -67,7 +70,7 @@ impl Desk<'_, '_> {
                 if self.is_enough() {
                     return false;
                 }
-                // Whoever has a message is told that it was taken.
+                // A consumer with a message in flight gets a `taken` event.
                 let cause = if part == CONTENTS[0] { Cause::Broken } else { Cause::Command };
                 if let (Some((_, part)), Some(record)) = (Keys::of(&key), self.txn.take(&key, cause)) {
                     self.wait_no_more(part, &record);
@@ -77,7 +80,7 @@ impl Desk<'_, '_> {
         true
     }
 
-    /// Take the timers of something back that is gone.
+    /// Cancels the timers of a deleted key.
     fn wait_no_more(&mut self, part: Part, record: &Record) {
         let (txn, keys) = (&mut *self.txn, &self.keys);
         match part {

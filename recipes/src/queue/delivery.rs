@@ -1,4 +1,4 @@
-//! Deliveries: how a message gets to its consumer, and what becomes of one that fails.
+//! Delivers messages to consumers, and handles deliveries that fail.
 
 use coracle_store::limits::HOLDS;
 use coracle_store::{Cause, ContentType, Key, Millis, Record, SessionId, Value};
@@ -17,12 +17,12 @@ pub(super) struct Failure<'f> {
     pub delay: Option<Millis>,
     pub fatal: bool,
     pub reason: Option<&'f str>,
-    /// Not by whoever has it.
+    /// Whether the delivery was ended by something other than its consumer.
     pub taken: bool,
 }
 
 impl Desk<'_, '_> {
-    /// The first message that may be delivered.
+    /// Returns the first message that can be delivered.
     pub fn front(&self) -> Option<(Position, Tally)> {
         if self.config.paused {
             return None;
@@ -37,7 +37,7 @@ impl Desk<'_, '_> {
         Some((Position::last_of(key)?, decoded(&record.value)))
     }
 
-    /// The first message of a barrier queue that a receiver may have.
+    /// Returns the first message of a barrier queue that can be delivered to a receiver.
     fn front_of<T>(&self, barrier: &Barrier, first: impl Fn(Key) -> Option<T>) -> Option<T> {
         let slot = self.head.front;
         let of = |role: Role| first(self.keys.order(slot, role.order()));
@@ -53,7 +53,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Take a message out of the line.
+    /// Removes a message from the ready state.
     fn take(&mut self, place: Position, body: &Body<'_>) {
         self.delete(&self.keys.ready(place));
         *self.counted(place) -= 1;
@@ -62,7 +62,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Deliver up to `terms.max` messages; the session must be alive.
+    /// Delivers up to `terms.max` messages. The session must be alive.
     pub fn deliver(&mut self, terms: Terms, session: Option<SessionId>) -> Vec<Delivery> {
         let mut deliveries = Vec::new();
         let mut bytes = 0;
@@ -83,7 +83,8 @@ impl Desk<'_, '_> {
         deliveries
     }
 
-    /// The same for a receiver in line, who has yet to collect them. They hang on one key, however many they are.
+    /// Assigns messages to a waiting receiver, which must then collect them. The whole assignment uses only one key
+    /// that is attached to the session.
     pub fn pack(&mut self, terms: Terms, session: SessionId, ticket: Ticket) -> Vec<MessageId> {
         let mut messages = Vec::new();
         let mut bytes = 0;
@@ -100,7 +101,7 @@ impl Desk<'_, '_> {
         messages
     }
 
-    /// Take the next message out of the line and do something with it. What has expired goes on the way.
+    /// Takes the next ready message and passes it to `then`. Expired messages ahead of it are dropped.
     fn fetch<T>(
         &mut self,
         session: Option<SessionId>,
@@ -109,7 +110,7 @@ impl Desk<'_, '_> {
     ) -> Option<T> {
         loop {
             let (place, mut tally) = self.front()?;
-            let record = self.record(place.id).expect("a message that stands somewhere has been sent");
+            let record = self.record(place.id).expect("a ready message must have a body");
             let body: Body<'_> = decoded(&record.value);
             if body.expires.is_some_and(|at| at <= self.txn.now()) {
                 if self.is_enough() {
@@ -128,7 +129,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// The consumer has it now: its visibility runs, or it is gone at once.
+    /// Hands a message to its consumer. This starts the visibility timeout, or deletes the message if at most once.
     pub fn depart(
         &mut self,
         mut flight: Flight,
@@ -141,7 +142,7 @@ impl Desk<'_, '_> {
         let id = flight.place.id;
         if terms.at_most_once {
             self.fly(&flight);
-            // Said before the message and what it belongs to are gone.
+            // Build the delivery before the message and its generation are deleted.
             let delivery = Delivery { since: None, ..self.delivery(&flight, content_type, body) };
             self.remove(id, End::Acked);
             return delivery;
@@ -155,7 +156,8 @@ impl Desk<'_, '_> {
         self.delivery(&flight, content_type, body)
     }
 
-    /// Write a delivery. One that is not collected yet hangs on its parcel, not on the session.
+    /// Writes an in-flight record. Until it is collected, it depends on its assignment and is not attached to the
+    /// session.
     pub fn fly(&mut self, flight: &Flight) {
         let session = flight.session.filter(|_| flight.ticket.is_none());
         self.txn.put(self.keys.flight(flight.place.id), encoded(flight), ContentType::Binary, session);
@@ -165,18 +167,19 @@ impl Desk<'_, '_> {
         self.txn.get(&self.keys.flight(id)).map(|record| decoded(&record.value))
     }
 
-    /// End a delivery without settling what becomes of the message; `taken`: not by whoever has it.
+    /// Ends a delivery without deciding what happens to the message. `taken` is true if its consumer did not end it.
     pub fn land(&mut self, flight: &Flight, taken: bool) {
         if let Some(until) = flight.until {
             time::clear_visibility(self.txn, &self.keys, flight.place.id, until);
         }
-        // A session that ended has taken the key with it.
+        // If the session has ended, the store has already deleted the key.
         let cause = if taken { Cause::Broken } else { Cause::Command };
         self.txn.delete(&self.keys.flight(flight.place.id), cause);
         self.head.in_flight -= 1;
     }
 
-    /// A delivery that failed, its flight ended: the message returns to its place, waits a while, or dies.
+    /// Ends a failed delivery. The message is requeued at its old position, delayed, dead-lettered, or dropped if
+    /// expired.
     pub fn fail(&mut self, flight: Flight, failure: &Failure<'_>) {
         self.land(&flight, failure.taken);
         let (id, mut tally) = (flight.place.id, flight.tally);
@@ -189,7 +192,7 @@ impl Desk<'_, '_> {
             tally.reason = Some(reason.into());
         }
         let most = self.config.max_deliveries;
-        // A dead letter has nowhere to go.
+        // A dead-letter queue normally has no dead-letter queue of its own.
         let mortal = look::dead_letter(&self.config, &self.keys.name()).is_some();
         if body.expires.is_some_and(|at| at <= self.txn.now()) {
             self.forget(id, &body, End::Dropped);
@@ -212,7 +215,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// A delivery as its consumer gets it.
+    /// Builds the delivery that is returned to the consumer.
     fn delivery(&self, flight: &Flight, content_type: &ContentType, body: Body<'_>) -> Delivery {
         Delivery {
             id: flight.place.id,
@@ -233,7 +236,7 @@ impl Desk<'_, '_> {
 }
 
 impl Backoff {
-    /// After so many failed deliveries.
+    /// Returns the delay after this many failed deliveries.
     fn after(&self, deliveries: u32) -> Millis {
         let mut span = self.min.0;
         for _ in 1..deliveries {

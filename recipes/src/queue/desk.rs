@@ -1,4 +1,4 @@
-//! One queue while an entry works on it: how a message moves from state to state, and who gets it.
+//! [`QueueTxn`], which gives one log entry mutable access to one queue and moves messages between states.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use super::state::{Arrival, Body, Delayed, Flight, Head, Occupant, Role, Tally};
 use super::{Config, Death, Header, Kind, Overflow, Refusal, decoded, encoded, look, time};
 use crate::timer;
 
-/// A queue being worked on. What it counts is written by [`Desk::finish`].
+/// A queue that the current entry is modifying. The counts are only written by [`QueueTxn::finish`] or
+/// [`QueueTxn::save`].
 pub(super) struct Desk<'t, 'a> {
     pub txn: &'t mut Txn<'a>,
     pub keys: Keys,
@@ -44,22 +45,22 @@ impl<'t, 'a> Desk<'t, 'a> {
         Self { txn, keys, config, before: head.clone(), head }
     }
 
-    /// Whether this entry is of a log in which the rules of level 1 hold.
+    /// Returns whether this entry is applied under the rules of feature level 1.
     pub fn is_former(&self) -> bool {
         self.txn.level() < Level::TWO
     }
 
-    /// Whether the rest is for the next entry.
+    /// Returns whether this entry has used its cost budget, so that remaining work must go to the next entry.
     pub fn is_enough(&self) -> bool {
         timer::is_enough(self.txn)
     }
 
-    /// Go on soon, in an entry of its own.
+    /// Schedules a separate entry, 1 ms from now, that continues the work.
     pub fn go_on(&mut self) {
         time::set_turn(self.txn, &self.keys, self.txn.now().after(Millis(1)));
     }
 
-    /// Assign what is ready to those who wait, and write the counts; idle queues leave none.
+    /// Assigns ready messages to waiting receivers and writes the counts. An idle queue's counts are deleted.
     pub fn finish(mut self) {
         if self.config.kind == Kind::Barrier {
             self.evaluate();
@@ -68,7 +69,7 @@ impl<'t, 'a> Desk<'t, 'a> {
         self.keep();
     }
 
-    /// Write the counts.
+    /// Writes the counts without assigning messages.
     pub fn keep(mut self) {
         let empty = self.head.length() == 0;
         if empty && let Some(at) = self.head.retention.take() {
@@ -83,7 +84,7 @@ impl<'t, 'a> Desk<'t, 'a> {
         }
     }
 
-    /// Write the configuration; without one the queue is an ordinary one again.
+    /// Writes the configuration, or deletes it if `is_there` is false, which restores the defaults.
     pub fn keep_config(&mut self, is_there: bool) {
         let key = self.keys.config();
         if is_there {
@@ -106,9 +107,9 @@ impl<'t, 'a> Desk<'t, 'a> {
         self.txn.get(&self.keys.body(id)).cloned()
     }
 
-    /// Number a message and write what was sent. It stands nowhere yet.
+    /// Allocates a message ID and writes the body. The message has no state key yet.
     pub fn write<'d>(&mut self, draft: Draft<'d>, item: Option<Arrival<'d>>) -> (MessageId, Body<'d>) {
-        // No other message of this entry has its number, in whichever queue: so no receipt of one is one of another.
+        // The number is unique within the entry across all queues, so a receipt can never match another message.
         let id = MessageId { revision: self.txn.revision(), number: self.txn.number() };
         self.head.bytes += draft.value.len() as u64;
         let body = Body {
@@ -131,7 +132,7 @@ impl<'t, 'a> Desk<'t, 'a> {
         (id, body)
     }
 
-    /// Look at the oldest message then.
+    /// Sets the timer that next checks the age of the oldest message.
     pub fn watch_retention(&mut self, at: Timestamp) {
         if let Some(before) = self.head.retention.replace(at) {
             time::clear_retention(self.txn, &self.keys, before);
@@ -139,7 +140,7 @@ impl<'t, 'a> Desk<'t, 'a> {
         time::set_retention(self.txn, &self.keys, at);
     }
 
-    /// Where a message stands when it is ready.
+    /// Returns the position that a message has when it is ready.
     pub fn place(id: MessageId, body: &Body<'_>) -> Position {
         match &body.item {
             None => Position { slot: 0, order: 9 - body.priority.min(9), id },
@@ -147,7 +148,7 @@ impl<'t, 'a> Desk<'t, 'a> {
         }
     }
 
-    /// Let it be delivered, or wait behind its group.
+    /// Makes a message ready, or blocks it behind the head of its group.
     pub fn make_ready(&mut self, id: MessageId, body: &Body<'_>, tally: &Tally) {
         let place = Self::place(id, body);
         let Some(group) = body.group else { return self.put_ready(place, tally) };
@@ -156,7 +157,7 @@ impl<'t, 'a> Desk<'t, 'a> {
                 self.occupy(group, Some(place));
                 self.put_ready(place, tally);
             }
-            // It goes before the one that stands for the group.
+            // The message sorts before the group's current head, and replaces it.
             Some(Occupant { ready: Some(other) }) if place < other => {
                 let key = self.keys.ready(other);
                 let behind = self.txn.get(&key).map(|record| decoded::<Tally>(&record.value));
@@ -170,14 +171,14 @@ impl<'t, 'a> Desk<'t, 'a> {
         }
     }
 
-    /// Not before `until`.
+    /// Delays a message until `until`.
     pub fn delay(&mut self, id: MessageId, tally: Tally, until: Timestamp, retry: bool) {
         time::set_delay(self.txn, &self.keys, id, until);
         self.put(self.keys.delayed(id), encoded(Delayed { tally, until, retry, dies: None }));
         self.head.delayed += 1;
     }
 
-    /// To the dead letters, soon: this entry has had enough to do.
+    /// Schedules a message to be dead-lettered by a later entry, because this one has used its budget.
     pub fn doom(&mut self, id: MessageId, tally: Tally, why: &str) {
         let until = self.txn.now().after(Millis(1));
         time::set_delay(self.txn, &self.keys, id, until);
@@ -186,7 +187,7 @@ impl<'t, 'a> Desk<'t, 'a> {
         self.head.delayed += 1;
     }
 
-    /// Its delay is over.
+    /// Ends a message's delay if it is due.
     pub fn undelay(&mut self, id: MessageId) {
         let key = self.keys.delayed(id);
         let Some(delayed) = self.txn.get(&key).map(|record| decoded::<Delayed>(&record.value)) else {
@@ -210,7 +211,7 @@ impl<'t, 'a> Desk<'t, 'a> {
         }
     }
 
-    /// Back at its old place, first of its group.
+    /// Requeues a message at its old position, ahead of the later messages of its group.
     pub fn stand_again(&mut self, id: MessageId, body: &Body<'_>, tally: &Tally) {
         let Some(group) = body.group else { return self.make_ready(id, body, tally) };
         if Flaw::GroupOvertakes.is_on() && self.txn.view().front(self.keys.blocked_of(group)).next().is_some()
@@ -240,28 +241,28 @@ impl<'t, 'a> Desk<'t, 'a> {
         self.put(self.keys.occupied(group), encoded(Occupant { ready }));
     }
 
-    /// The one that stood for the group is gone: the next takes its place.
+    /// Makes the next message of a group ready, after the group's head was removed.
     pub fn next_of(&mut self, group: &str) {
         let first = self.txn.view().front(self.keys.blocked_of(group)).next();
         let Some((key, record)) = first.map(|(key, record)| (key.clone(), record.clone())) else {
             self.delete(&self.keys.occupied(group));
             return;
         };
-        let place = Position::last_of(&key).expect("only a queue writes its keys");
+        let place = Position::last_of(&key).expect("a blocked key ends with a position");
         self.delete(&key);
         self.head.blocked -= 1;
         self.occupy(group, Some(place));
         self.put_ready(place, &decoded(&record.value));
     }
 
-    /// Whoever stood for the group of this message is gone.
+    /// Advances the group of this message, if it has one, after the group's head was removed.
     pub fn vacate(&mut self, body: &Body<'_>) {
         if let Some(group) = body.group {
             self.next_of(group);
         }
     }
 
-    /// Take a message out, whatever its state; true if there was one.
+    /// Removes a message in any state. Returns whether it existed.
     pub fn remove(&mut self, id: MessageId, end: End) -> bool {
         let Some(record) = self.record(id) else { return false };
         let body: Body<'_> = decoded(&record.value);
@@ -272,7 +273,7 @@ impl<'t, 'a> Desk<'t, 'a> {
         true
     }
 
-    /// A delivery is settled: the message is no more. True if there was one.
+    /// Acknowledges a delivery and deletes its message. Returns whether the message existed.
     pub fn settle(&mut self, flight: &Flight) -> bool {
         self.land(flight, false);
         let id = flight.place.id;
@@ -286,7 +287,8 @@ impl<'t, 'a> Desk<'t, 'a> {
         true
     }
 
-    /// Take a message out of its state; true if it stood for its group. `taken`: from whoever has it.
+    /// Deletes a message's state key. Returns whether it was the head of its group. `taken` is true if a delivery is
+    /// being revoked from its consumer.
     pub fn unplace(&mut self, id: MessageId, body: &Body<'_>, taken: bool) -> bool {
         if let Some(flight) = self.flight(id) {
             self.land(&flight, taken);
@@ -312,7 +314,7 @@ impl<'t, 'a> Desk<'t, 'a> {
         false
     }
 
-    /// The message is no more; it stands nowhere.
+    /// Deletes a message whose state key has already been removed.
     pub fn forget(&mut self, id: MessageId, body: &Body<'_>, end: End) {
         self.erase(id, body);
         if let Some(arrival) = &body.item {
@@ -332,7 +334,7 @@ impl<'t, 'a> Desk<'t, 'a> {
         self.head.bytes = self.head.bytes.saturating_sub(body.value.len() as u64);
     }
 
-    /// To the dead letters. It stands nowhere any more.
+    /// Moves a message to the dead-letter queue. Its state key must already have been removed.
     pub fn bury(&mut self, id: MessageId, record: &Record, tally: &Tally, why: &str) {
         let body: Body<'_> = decoded(&record.value);
         let reason = match &tally.reason {
@@ -340,7 +342,7 @@ impl<'t, 'a> Desk<'t, 'a> {
             None => why.into(),
         };
         if let Some(Arrival { role: Role::Batch, number, .. }) = body.item {
-            // What it stands for dies, not the message that says so.
+            // Dead-letter the items that the batch message represents, not the batch message itself.
             self.erase(id, &body);
             return self.batch_ended(number, Sweep::Dead(reason));
         }
@@ -359,7 +361,7 @@ impl<'t, 'a> Desk<'t, 'a> {
             item: None,
         };
         if !self.is_former() {
-            // A dead letter that dies again is still what it was first.
+            // A dead letter that fails again keeps its original priority, group and item ID.
             let before = body.death.as_ref();
             let group = body.group.or(before.and_then(|before| before.group.as_deref()));
             let item = body.item.as_ref().and_then(|arrival| arrival.id);
@@ -382,10 +384,10 @@ impl<'t, 'a> Desk<'t, 'a> {
         desk.finish();
     }
 
-    /// Add a message that is ready at once, over every bound: a dead letter, or one that comes back.
+    /// Adds a ready message without checking any limit. Used for dead letters and redriven messages.
     pub fn add(&mut self, draft: Draft<'_>, item: Option<&str>) {
         if self.config.kind == Kind::Barrier {
-            // Without a session there is nothing to refuse.
+            // An item without a session cannot be rejected.
             let _ = self.arrive(draft, item, None);
             return;
         }
@@ -393,11 +395,11 @@ impl<'t, 'a> Desk<'t, 'a> {
         self.make_ready(id, &body, &Tally::default());
     }
 
-    /// Make room for one more: refuse, or let the oldest of the lowest priority die.
+    /// Enforces `max_length` before a send: rejects it, or dead-letters the oldest messages of the lowest priority.
     pub fn make_place(&mut self) -> Result<(), StoreRefusal> {
         let Some(most) = self.config.max_length else { return Ok(()) };
         let mut gone = 0;
-        // Where there is too much for one entry, each new message makes place for itself and one more.
+        // If the excess is too large for one entry, each new message evicts two: one for itself and one more.
         while self.head.length() >= most && (gone < 2 || !self.is_enough()) {
             gone += 1;
             let full = Refusal::Full(self.head.length(), most);
@@ -408,10 +410,10 @@ impl<'t, 'a> Desk<'t, 'a> {
             let first_of = |order| view.front(self.keys.order(self.head.front, order)).next();
             let Some(place) = (0..=9).rev().find_map(first_of).and_then(|(key, _)| Position::last_of(key))
             else {
-                // All is in flight, delayed or behind it.
+                // All messages are in flight, delayed or blocked.
                 return Err(full.into());
             };
-            let record = self.record(place.id).expect("a message that stands somewhere has been sent");
+            let record = self.record(place.id).expect("a ready message must have a body");
             let body: Body<'_> = decoded(&record.value);
             let key = self.keys.ready(place);
             let tally: Tally = self.txn.get(&key).map(|record| decoded(&record.value)).unwrap_or_default();
@@ -424,7 +426,7 @@ impl<'t, 'a> Desk<'t, 'a> {
 }
 
 impl super::Role {
-    /// Within a generation.
+    /// Returns the role's sort order within a generation.
     pub(super) fn order(self) -> u8 {
         match self {
             Self::Batch => 0,

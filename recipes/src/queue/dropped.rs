@@ -1,5 +1,5 @@
-//! Messages that go with neither an acknowledgement nor a dead letter. From level 4 on they are counted, and a delay
-//! that could only end that way is refused.
+//! Counts the messages that are dropped without being acknowledged or dead-lettered, and rejects delays that could only
+//! end that way. Both apply from feature level 4.
 
 use coracle_store::{Level, Millis, Timestamp};
 use minicbor::{Decode, Encode};
@@ -8,20 +8,20 @@ use super::barrier::End;
 use super::desk::Desk;
 use super::{MessageId, Refusal, time};
 
-/// How long the count alone keeps a queue that nobody has configured.
+/// How long an idle, unconfigured queue is kept only for its count of dropped messages.
 const REMEMBERED: Millis = Millis(14 * 24 * 3_600_000);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Dropped {
     #[n(0)]
     pub count: u64,
-    /// Remembered at least until then; a timer stands there.
+    /// The count is kept at least until this time, for which a timer is set.
     #[n(1)]
     until: Timestamp,
 }
 
 impl Desk<'_, '_> {
-    /// Take out a message that is past its ttl or the retention, or of a generation that is dropped.
+    /// Removes and counts a message that is past its TTL or the retention, or belongs to a dropped generation.
     pub fn drop_counted(&mut self, id: MessageId) {
         if self.remove(id, End::Dropped) {
             self.count_dropped();
@@ -46,12 +46,12 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Whether the count is kept though the queue is idle.
+    /// Returns whether the count must be kept even if the queue is idle.
     pub fn remembers_dropped(&self) -> bool {
         self.head.dropped.is_some_and(|dropped| self.head.configured || dropped.until > self.txn.now())
     }
 
-    /// Refuse a delay that no message with this ttl would outlive.
+    /// Rejects a delay that is at least as long as the queue's retention or the message's TTL.
     pub fn check_delay(&self, delay: Millis, ttl: Option<Millis>) -> Result<(), Refusal> {
         let retention = self.config.retention;
         match ttl {

@@ -1,4 +1,4 @@
-//! What former levels of the log did otherwise.
+//! Queue behavior of earlier feature levels, which is needed to replay their log entries.
 
 use coracle_store::{Millis, Refusal, Txn};
 
@@ -9,15 +9,16 @@ use super::state::Body;
 use super::{Outcome, decoded, look};
 use crate::queue::barrier::End;
 
-/// How long a receiver had to collect below level 3.
+/// How long a receiver had to collect its messages below feature level 3.
 pub(super) const COLLECT: Millis = Millis(15_000);
 
-/// A queue that was configured with the defaults was taken for one that nobody had configured.
+/// Returns whether a pause or resume keeps the configuration. Level 1 treated a default configuration as none.
 pub(super) fn stays(desk: &Desk<'_, '_>, queue: &str) -> bool {
     desk.config != look::plain(queue)
 }
 
-/// The first letters only, whether they go anywhere or not; and none remembers what it was.
+/// The redrive of level 1. It considers only the first `limit` messages, even those without a destination, and does not
+/// restore their priority, group or item ID.
 pub(super) fn redrive(txn: &mut Txn<'_>, letters: &Letters<'_>) -> Result<Outcome, Refusal> {
     let Letters { source, to, limit, .. } = letters;
     let mut desk = Desk::open(txn, source);
@@ -26,7 +27,7 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &Letters<'_>) -> Result<Outcom
         ready.filter_map(|(key, _)| Position::last_of(key)).map(|place| place.id).take(*limit).collect();
     let mut letters = Vec::with_capacity(ids.len());
     for id in ids {
-        let record = desk.record(id).expect("a message that stands somewhere has been sent");
+        let record = desk.record(id).expect("a ready message must have a body");
         let death = decoded::<Body<'_>>(&record.value).death;
         let Some(target) = to.map(str::to_owned).or(death.map(|death| death.queue.into())) else { continue };
         desk.remove(id, End::Acked);

@@ -1,4 +1,4 @@
-//! How a generation goes: items arrive and withdraw, it is released or broken, drained, done.
+//! The lifecycle of a barrier queue's generation: items arrive or are withdrawn, and it is released or broken.
 
 use coracle_store::command::Attach;
 use coracle_store::{ContentType, Millis, Record, Refusal as StoreRefusal, SessionId, Value};
@@ -9,11 +9,11 @@ use super::keys::{MessageId, Position};
 use super::state::{Arrival, Body, Role, Tally};
 use super::{Kind, Message, Receipt, Refusal, SLICE, Sent, decoded, encoded, time};
 
-/// The slot of what follows generations that are not drained in turn.
+/// The slot for the finalizers of generations that are not drained in order.
 pub(super) const ASIDE: u64 = u64::MAX;
 
 impl Desk<'_, '_> {
-    /// A generation; one of which nothing is known yet is the next that begins.
+    /// Returns the generation in `slot`. If none is stored, returns a new one with the next number.
     pub fn generation(&self, slot: u64) -> Generation {
         match self.txn.get(&self.keys.generation(slot)) {
             Some(record) => decoded(&record.value),
@@ -36,7 +36,7 @@ impl Desk<'_, '_> {
         self.put(self.keys.generation(slot), encoded(generation));
     }
 
-    /// An epoch has begun: the cluster of before may have released the generation that fills.
+    /// Renumbers the filling generation after a restore, because the old cluster may already have released it.
     pub fn count_anew(&mut self) {
         if let Some(filling) = self.known_generation(self.head.filling) {
             let number = self.head.next_generation(self.txn.view().epoch());
@@ -48,12 +48,12 @@ impl Desk<'_, '_> {
         self.config.barrier.clone().unwrap_or_default()
     }
 
-    /// Whether items of released generations are given to receivers one by one.
+    /// Returns whether the items of released generations are delivered to receivers one at a time.
     fn works(&self) -> bool {
         self.config.barrier.as_ref().is_some_and(|barrier| barrier.delivery == HandOut::Work)
     }
 
-    /// Whether one generation waits for the end of the one before.
+    /// Returns whether a generation must wait until the previous one is done.
     pub fn in_turn(barrier: &Barrier) -> bool {
         match barrier.delivery {
             HandOut::Work | HandOut::Batch => true,
@@ -62,14 +62,15 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Where an item at this place is counted.
+    /// Returns the counter, `held` or `ready`, that includes a message at this position.
     pub fn counted(&mut self, place: Position) -> &mut u64 {
         let item = place.order == Role::Item.order() && self.config.kind == Kind::Barrier;
         let out = self.works() && place.slot == self.head.front && self.head.front < self.head.filling;
         if item && !out { &mut self.head.held } else { &mut self.head.ready }
     }
 
-    /// An item of that name is in the generation: it is the same item, and depends on the session that said so last.
+    /// Handles a send whose item ID is already in the filling generation. It refers to the same item, which is attached
+    /// to the session of the latest send. Returns `None` for a new item.
     pub fn known_item(
         &mut self,
         message: &Message,
@@ -97,13 +98,13 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Whether the generation that fills takes another item.
+    /// Rejects a new item if the filling generation is full.
     pub fn check_items(&self) -> Result<(), StoreRefusal> {
         let live = self.known_generation(self.head.filling).map_or(0, |generation| generation.live);
         if live >= ITEMS { Err(Refusal::Full(live, ITEMS).into()) } else { Ok(()) }
     }
 
-    /// An item arrives.
+    /// Adds an item to the filling generation, and releases the generation if its condition is then met.
     pub fn arrive(
         &mut self,
         draft: Draft<'_>,
@@ -152,7 +153,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// All at once, and at no cost an item.
+    /// Releases a generation atomically. The cost does not depend on the number of items.
     pub fn release(&mut self, slot: u64, mut generation: Generation, cause: &str) {
         let barrier = self.barrier();
         self.stop_deadline(slot, &mut generation);
@@ -187,7 +188,7 @@ impl Desk<'_, '_> {
         released.is_some_and(|released| released.revision == self.txn.revision())
     }
 
-    /// An item is no more, and stands nowhere.
+    /// Updates a generation after one of its messages was deleted.
     pub fn ended(&mut self, arrival: &Arrival<'_>, end: End) {
         let slot = arrival.slot;
         match arrival.role {
@@ -227,7 +228,7 @@ impl Desk<'_, '_> {
                 if all && (slot == self.head.front || !Self::in_turn(&self.barrier())) {
                     self.complete(slot, generation);
                 } else if all && !self.is_former() && self.txn.get(&self.keys.finalizer()).is_none() {
-                    // Nothing of it will be delivered: so nobody has to pass it over when it would be its turn.
+                    // Nothing is left to deliver. Delete the generation now, so that it need not be skipped later.
                     self.leave_line(&generation);
                     self.end_generation(slot);
                     self.fill_holes(slot);
@@ -243,7 +244,7 @@ impl Desk<'_, '_> {
         self.barrier().delivery == HandOut::Batch && slot == self.head.front
     }
 
-    /// The message that stands for all of a generation is settled.
+    /// Handles the end of the batch message that represents a whole generation.
     pub fn batch_ended(&mut self, slot: u64, sweep: Sweep) {
         let Some(mut generation) = self.known_generation(slot) else { return };
         let live = generation.live;
@@ -261,7 +262,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// The generation that fills ends without being released.
+    /// Ends the filling generation without releasing it.
     pub fn break_up(&mut self, slot: u64, mut generation: Generation, reason: &str, how: OnBreak) {
         self.stop_deadline(slot, &mut generation);
         let sweep = match how {
@@ -286,7 +287,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Take all items of a slot out, beginning soon.
+    /// Schedules the removal of all items in a slot.
     fn sweep_out(&mut self, slot: u64, mut generation: Generation, sweep: Sweep) {
         self.leave_line(&generation);
         self.fill_holes(slot);
@@ -298,7 +299,7 @@ impl Desk<'_, '_> {
         time::set_sweep(self.txn, &self.keys, slot, self.txn.now().after(Millis(1)));
     }
 
-    /// A slice of what is to be swept.
+    /// Removes the next batch of items of a generation that is being swept.
     pub fn sweep(&mut self, slot: u64) {
         let Some(generation) = self.known_generation(slot) else { return };
         let Stage::Sweeping(sweep) = &generation.stage else { return };
@@ -327,7 +328,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Nothing is left of it.
+    /// Deletes the records of a generation that has no messages left.
     pub fn end_generation(&mut self, slot: u64) {
         self.delete(&self.keys.generation(slot));
         self.delete(&self.keys.released(slot));
@@ -340,7 +341,7 @@ impl Desk<'_, '_> {
         self.bury(id, &record, &Tally::default(), reason);
     }
 
-    /// Time is up for the generation that fills.
+    /// Releases or breaks the filling generation if its deadline has passed.
     pub fn end_deadline(&mut self, slot: u64) {
         let Some(mut generation) = self.known_generation(slot) else { return };
         let due = generation.deadline.is_some_and(|at| at <= self.txn.now());
@@ -356,7 +357,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// The producer of an item is gone, and the store has taken the item's place with it.
+    /// Handles the end of a producer's session, after the store has deleted the item's ready key.
     pub fn orphan(&mut self, place: Position, record: &Record) {
         let Some(kept) = self.record(place.id) else { return };
         let generation = self.known_generation(place.slot);
@@ -370,7 +371,7 @@ impl Desk<'_, '_> {
         self.forget(place.id, &body, End::Dropped);
     }
 
-    /// Whether a receipt is that of a producer for its own item: the generation is released, and it is its turn.
+    /// Returns whether this is a producer's valid receipt for its own item: the item is released and may proceed.
     pub fn is_own(&self, receipt: Receipt) -> bool {
         let Some(record) = self.record(receipt.id).filter(|_| self.barrier().delivery == HandOut::Own) else {
             return false;

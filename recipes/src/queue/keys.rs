@@ -1,4 +1,4 @@
-//! Where everything of a queue is: one subspace a kind of thing, in the order that matters.
+//! The key layout of a queue. Each kind of record has its own subspace, sorted in the order in which it is used.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use super::state::Head;
 use super::{FAMILY, decoded};
 use crate::names;
 
-/// A message, for as long as it is in this queue: the revision of the send, and its number in that entry.
+/// Identifies a message within its queue: the revision of the send, and the message's number in that entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct MessageId {
     #[n(0)]
@@ -19,7 +19,7 @@ pub struct MessageId {
     pub number: u32,
 }
 
-/// A receiver in line: the revision of its arrival, and its number in that entry.
+/// Identifies a waiting receiver: the revision of its arrival, and its number in that entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Ticket {
     #[n(0)]
@@ -28,10 +28,10 @@ pub struct Ticket {
     pub number: u32,
 }
 
-/// Where a ready message stands: the generation's slot, then the order of priorities, then the order of sends.
+/// The sort position of a ready message: by generation slot, then by priority, then by send order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(super) struct Position {
-    /// Always 0 but in a barrier queue.
+    /// Always 0, except in a barrier queue.
     #[n(0)]
     pub slot: u64,
     #[n(1)]
@@ -40,15 +40,15 @@ pub(super) struct Position {
     pub id: MessageId,
 }
 
-/// One queue, by what its keys begin with: family byte and name.
+/// Builds the keys of one queue from its prefix (resource type byte and name).
 #[derive(Debug, Clone)]
 pub(super) struct Keys {
     prefix: Key,
-    /// Which life of the queue its messages belong to: see [`Head::life`].
+    /// The incarnation of the queue that the message keys belong to. See [`QueueHead::incarnation`].
     pub life: Option<u64>,
 }
 
-/// What a key of a queue is, from the byte after the name.
+/// The kind of a queue key, decoded from the bytes after the name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
     Head,
@@ -63,7 +63,7 @@ pub(super) enum Part {
     Parcel(Ticket),
     Active,
     Dedup,
-    /// The bookkeeping of a barrier queue: see `barrier`.
+    /// The record of a barrier queue's generation in this slot. See the `barrier` module.
     Generation(u64),
     Barrier,
 }
@@ -86,9 +86,9 @@ const DECLARED: u8 = b'e';
 const FINALIZER: u8 = b'i';
 const RELEASED: u8 = b'm';
 const HOLES: u8 = b'x';
-/// Before the messages of a later life of the queue, and all that stands for them: a number, then keys as above.
+/// Precedes the message keys of a later incarnation. It is followed by the incarnation's number and a tag from above.
 const LIFE: u8 = b'l';
-/// What belongs to a life, in the order in which it is cleared away.
+/// The tags of the keys that belong to an incarnation, in cleanup order.
 pub(super) const CONTENTS: [u8; 10] =
     [FLIGHT, DELAYED, READY, BLOCKED, OCCUPIED, PRESENT, RELEASED, HOLES, GENERATION, BODY];
 
@@ -97,19 +97,19 @@ impl Keys {
         Self { prefix: names::object(FAMILY, name), life: None }
     }
 
-    /// The same with the messages that it has now.
+    /// Returns the keys of the queue's current incarnation.
     pub fn of_queue(view: View<'_>, name: &str) -> Self {
         let keys = Self::new(name);
         let life = view.get(&keys.head()).and_then(|record| decoded::<Head>(&record.value).life);
         Self { life, ..keys }
     }
 
-    /// The same with the messages of another life.
+    /// Returns the keys of another incarnation of the same queue.
     pub fn of_life(&self, life: Option<u64>) -> Self {
         Self { life, ..self.clone() }
     }
 
-    /// The queue a key belongs to, and what the key is.
+    /// Parses a key into the queue's name and the kind of key.
     pub fn of(key: &Key) -> Option<(String, Part)> {
         let (name, rest) = names::split(key.name())?;
         let (part, rest) = match rest.split_first()? {
@@ -121,7 +121,7 @@ impl Keys {
             CONFIG => Part::Config,
             BODY => Part::Body(MessageId::from_bytes(rest)?),
             READY => Part::Ready(Position::from_bytes(rest)?),
-            // Behind the name of its group.
+            // The ID follows the name of the group.
             BLOCKED => Part::Blocked(MessageId::from_end(rest)?),
             OCCUPIED => Part::Occupied,
             DELAYED => Part::Delayed(MessageId::from_bytes(rest)?),
@@ -137,19 +137,19 @@ impl Keys {
         Some((name, part))
     }
 
-    /// The life that a message's key belongs to.
+    /// Returns the incarnation that a message key belongs to.
     pub fn life_of(key: &Key) -> Option<u64> {
         let (_, rest) = names::split(key.name())?;
         let life = rest.strip_prefix(&[LIFE])?;
         life.first_chunk().map(|life| u64::from_be_bytes(*life))
     }
 
-    /// What all keys of a kind begin with.
+    /// Returns the prefix of all keys with the tag `part`.
     pub fn part(&self, part: u8) -> Key {
         self.key(part, &[], &[])
     }
 
-    /// What all its keys begin with.
+    /// Returns the prefix of all of the queue's keys.
     pub fn prefix(&self) -> &Key {
         &self.prefix
     }
@@ -179,15 +179,15 @@ impl Keys {
     pub fn all_ready(&self) -> Key {
         self.key(READY, &[], &[])
     }
-    /// Ready messages of one generation.
+    /// The prefix of the ready messages of one generation.
     pub fn slot(&self, slot: u64) -> Key {
         self.key(READY, &slot.to_be_bytes(), &[])
     }
-    /// Ready messages of one priority.
+    /// The prefix of the ready messages of one priority.
     pub fn order(&self, slot: u64, order: u8) -> Key {
         self.key(READY, &slot.to_be_bytes(), &[order])
     }
-    /// A message behind another of its group.
+    /// The key of a message that is blocked behind another of its group.
     pub fn blocked(&self, group: &str, place: Position) -> Key {
         self.key(BLOCKED, &names::closed(group), &place.bytes())
     }
@@ -197,7 +197,7 @@ impl Keys {
     pub fn blocked_of(&self, group: &str) -> Key {
         self.key(BLOCKED, &names::closed(group), &[])
     }
-    /// Who stands for a group.
+    /// The key that records the head of a message group.
     pub fn occupied(&self, group: &str) -> Key {
         self.key(OCCUPIED, &names::closed(group), &[])
     }
@@ -237,11 +237,11 @@ impl Keys {
     pub fn generations(&self) -> Key {
         self.key(GENERATION, &[], &[])
     }
-    /// An item of a generation, by the id its producer gave it.
+    /// The key of an item of a generation, by the ID that its producer gave it.
     pub fn present(&self, slot: u64, id: &str) -> Key {
         self.key(PRESENT, &slot.to_be_bytes(), &names::closed(id))
     }
-    /// An id that `contains` waits for.
+    /// The key of an ID that `contains` waits for.
     pub fn declared(&self, id: &str) -> Key {
         self.key(DECLARED, &names::closed(id), &[])
     }
@@ -251,19 +251,19 @@ impl Keys {
     pub fn releases(&self) -> Key {
         self.key(RELEASED, &[], &[])
     }
-    /// Of a generation, from the end of its key.
+    /// Extracts the slot from the end of a generation's key.
     pub fn slot_of(key: &Key) -> Option<u64> {
         key.as_bytes().last_chunk().map(|slot| u64::from_be_bytes(*slot))
     }
-    /// Written by the release of a generation, and by nothing before it.
+    /// The key that is first written when a generation is released.
     pub fn released(&self, slot: u64) -> Key {
         self.key(RELEASED, &slot.to_be_bytes(), &[])
     }
-    /// What the finalizer says.
+    /// The key of the finalizer's content.
     pub fn finalizer(&self) -> Key {
         self.key(FINALIZER, &[], &[])
     }
-    /// Holes among 1024 arrivals of a generation.
+    /// The key of the holes among 1,024 arrivals of a generation.
     pub fn holes(&self, slot: u64, block: u64) -> Key {
         self.key(HOLES, &slot.to_be_bytes(), &block.to_be_bytes())
     }
@@ -271,7 +271,7 @@ impl Keys {
         self.key(HOLES, &slot.to_be_bytes(), &[])
     }
 
-    /// Of a thing; of all things of a kind what their keys begin with.
+    /// Builds a key from a tag and a suffix. With an empty suffix, this is the prefix of all keys with that tag.
     fn key(&self, part: u8, of: &[u8], rest: &[u8]) -> Key {
         match self.life {
             Some(life) if CONTENTS.contains(&part) => {
@@ -283,7 +283,7 @@ impl Keys {
 }
 
 impl MessageId {
-    /// The id at the end of a position in a list.
+    /// Decodes the ID at the end of a key or pagination cursor.
     #[must_use]
     pub fn from_end(bytes: &[u8]) -> Option<Self> {
         Self::from_bytes(&bytes[bytes.len().checked_sub(12)?..])
@@ -308,14 +308,14 @@ impl fmt::Display for MessageId {
 impl FromStr for MessageId {
     type Err = ();
 
-    /// Two plain decimal numbers, such as `812-0`.
+    /// Parses two plain decimal numbers, such as `812-0`.
     fn from_str(text: &str) -> Result<Self, ()> {
         let (revision, number) = text.split_once('-').ok_or(())?;
         let id = Self {
             revision: Revision(revision.parse().map_err(|_| ())?),
             number: number.parse().map_err(|_| ())?,
         };
-        // One spelling each: no signs, no leading zeros.
+        // Accept only the canonical spelling, without signs or leading zeros.
         if id.to_string() == text { Ok(id) } else { Err(()) }
     }
 }
@@ -346,7 +346,7 @@ impl Position {
         Some(Self { slot: u64::from_be_bytes(*slot), order: *order, id: MessageId::from_bytes(rest)? })
     }
 
-    /// From the end of a key.
+    /// Decodes the position at the end of a key.
     pub(super) fn last_of(key: &Key) -> Option<Self> {
         let bytes = key.as_bytes();
         Self::from_bytes(&bytes[bytes.len().checked_sub(21)?..])

@@ -1,4 +1,4 @@
-//! The line of receivers: whoever has waited longest gets what is ready.
+//! The wait queue of receivers. Ready messages are assigned to the receiver that has waited longest.
 
 use coracle_store::{ContentType, Key, Level, SessionId};
 
@@ -8,11 +8,12 @@ use super::keys::Ticket;
 use super::state::{Flight, Parcel, Waiter};
 use super::{COLLECT, decoded, encoded, former, receive, time};
 
-/// What assigning may cost in an entry that has had enough to do: so who waits gets the first of a great many at once.
+/// The cost that assignment may add to an entry that is over budget, so that the first receivers are served without
+/// delay.
 const SHARE: usize = 500;
 
 impl Desk<'_, '_> {
-    /// Give what is ready to those who wait, in the order of their arrival.
+    /// Assigns ready messages to waiting receivers, in arrival order.
     pub fn assign(&mut self) {
         self.find_active();
         let before = self.txn.cost();
@@ -26,7 +27,7 @@ impl Desk<'_, '_> {
                 break;
             };
             let messages = self.pack(waiter.terms, waiter.session, ticket);
-            // Nothing but expired messages.
+            // Only expired messages were left.
             if messages.is_empty() {
                 break;
             }
@@ -41,8 +42,8 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// A node has not collected for one of its receivers. The others would each hold a message up as long, so they leave
-    /// the line, a step of them. If the node lives they notice, and stand in line anew.
+    /// Evicts one batch of a node's receivers, after the node failed to collect an assignment. Each of them would
+    /// otherwise delay a message by the same timeout. If the node is alive, they notice and join the queue again.
     pub fn dismiss(&mut self, node: u64) {
         let line = self.txn.view().under(self.keys.waiters()).take(crate::sweep::step(self.txn));
         let theirs = line.filter(|(_, record)| decoded::<Waiter>(&record.value).terms.node == Some(node));
@@ -62,7 +63,7 @@ impl Desk<'_, '_> {
         Some((key.clone(), decoded(&view.get(key)?.value)))
     }
 
-    /// The queue's one consumer.
+    /// Returns the active consumer of a `single_active` queue.
     pub fn active(&self) -> Option<SessionId> {
         self.txn.get(&self.keys.active())?.session
     }
@@ -75,7 +76,7 @@ impl Desk<'_, '_> {
         self.txn.put(self.keys.active(), since, ContentType::Binary, Some(session));
     }
 
-    /// Somebody waits and nobody consumes: the first in line begins.
+    /// Makes the first waiter the active consumer if there is none.
     fn find_active(&mut self) {
         if self.config.single_active && self.head.waiting > 0 && self.active().is_none() {
             let first = self.txn.view().front(self.keys.waiters()).next();
@@ -85,8 +86,9 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// The one consumer let a message time out: all that it has returns, and the first of another session in line
-    /// takes over. Without another it stays. (`RabbitMQ` #17317: there the queue stood still for good.)
+    /// Replaces an active consumer that let a message time out. Its messages are requeued, and the first waiter from
+    /// another session takes over. If there is none, nothing changes. (In `RabbitMQ` #17317, such a queue stalled
+    /// forever.)
     pub fn depose(&mut self, session: SessionId) {
         let mut flights = Vec::new();
         let mut next = None;
@@ -108,7 +110,7 @@ impl Desk<'_, '_> {
         self.activate(next);
     }
 
-    /// What a session was assigned and has not collected returns, and its receivers wait again where they stood.
+    /// Requeues a session's uncollected assignments, and returns its receivers to their old wait queue positions.
     pub fn recall(&mut self, session: SessionId) {
         if self.is_former() {
             return;

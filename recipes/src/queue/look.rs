@@ -1,4 +1,4 @@
-//! Looking at queues: how they are configured, what is in them, who waits.
+//! Read-only access to queues: their configuration, messages and waiting receivers.
 
 use std::sync::Arc;
 
@@ -10,47 +10,47 @@ use super::state::{Arrival, Body, Delayed, Flight, Head, Role, Tally, Terms, Wai
 use super::{Config, DEAD, Death, Header, NAME, Ordinal, Ticket, decoded};
 use crate::Described;
 
-/// Where a receiver that waits is.
+/// The state of a receiver that had to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
     Waiting,
-    /// Something is assigned: collect it.
+    /// Messages are assigned and must be collected.
     Assigned,
-    /// Collected, given up, or gone with its session.
+    /// The receiver has collected its messages, has given up, or its session has ended.
     Gone,
 }
 
-/// A queue, in numbers.
+/// A queue's configuration and counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Statistics {
-    /// In force.
+    /// The effective configuration.
     pub config: Config,
     pub configured: bool,
     pub ready: u64,
-    /// Behind another of their group.
+    /// Messages that are blocked behind another of their group.
     pub blocked: u64,
     pub delayed: u64,
     pub in_flight: u64,
-    /// Items of a barrier queue whose generation is not delivered yet.
+    /// Items of a barrier queue whose generation is not being delivered yet.
     pub held: u64,
-    /// Dead letters of this queue.
+    /// Messages in this queue's dead-letter queue.
     pub dead: u64,
-    /// Where they are; a queue of dead letters has none.
+    /// The name of the dead-letter queue. A dead-letter queue has none by default.
     pub dead_letter: Option<String>,
-    /// Gone by age, with their generation, or with nowhere to go as dead letters.
+    /// Messages that expired, were dropped with their generation, or had no dead-letter queue to go to.
     pub dropped: u64,
-    /// Of the values.
+    /// The total size of the message values.
     pub bytes: u64,
-    /// Receivers in line.
+    /// The number of waiting receivers.
     pub waiting: u64,
-    /// When the oldest message that is still there was sent.
+    /// When the oldest remaining message was sent.
     pub oldest: Option<Timestamp>,
-    /// The one consumer of a queue with `single_active`.
+    /// The active consumer of a `single_active` queue.
     pub consumer: Option<SessionId>,
 }
 
 impl Statistics {
-    /// Of a queue that was just configured, with nothing in it.
+    /// Returns the statistics of a newly configured, empty queue.
     #[must_use]
     pub fn fresh(queue: &str, config: Config) -> Self {
         Self {
@@ -72,7 +72,7 @@ impl Statistics {
     }
 }
 
-/// A receiver in line.
+/// A receiver in the wait queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Consumer {
     pub ticket: Ticket,
@@ -81,25 +81,25 @@ pub struct Consumer {
     pub since: Timestamp,
 }
 
-/// Messages in one state.
+/// The state of a message, without details. Used to select messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     Ready,
     Blocked,
     Delayed,
     InFlight,
-    /// In a generation that is not delivered (yet).
+    /// In a generation that is not being delivered to receivers.
     Held,
 }
 
-/// A message at rest.
+/// A stored message with its state, as it is shown when a queue is inspected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
     pub id: MessageId,
     pub standing: Standing,
-    /// Deliveries that count.
+    /// The number of deliveries that count towards `max_deliveries`.
     pub deliveries: u32,
-    /// Why the last one failed.
+    /// Why the last delivery failed.
     pub reason: Option<Box<str>>,
     pub sent: Timestamp,
     pub expires: Option<Timestamp>,
@@ -109,11 +109,11 @@ pub struct Item {
     pub value: Value,
     pub content_type: ContentType,
     pub death: Option<Death>,
-    /// Its place in a released generation.
+    /// The message's place in a released generation.
     pub place: Option<Ordinal>,
-    /// As its producer named it.
+    /// The item ID that the producer gave it.
     pub name: Option<Box<str>>,
-    /// For the next page.
+    /// The pagination cursor that continues after this message.
     pub position: Vec<u8>,
 }
 
@@ -121,11 +121,11 @@ pub struct Item {
 pub enum Standing {
     Ready,
     Blocked,
-    /// In a generation that is not delivered (yet).
+    /// In a generation that is not being delivered to receivers.
     Held,
     Delayed {
         until: Timestamp,
-        /// It was delivered before.
+        /// Whether the message has been delivered before.
         retry: bool,
     },
     InFlight {
@@ -133,12 +133,12 @@ pub enum Standing {
         until: Option<Timestamp>,
         session: Option<SessionId>,
         delivery: Revision,
-        /// Assigned to a receiver that has not answered yet.
+        /// Whether it is assigned to a receiver that has not collected it yet.
         assigned: bool,
     },
 }
 
-/// The configuration of a queue that nobody configured.
+/// Returns the configuration that applies if the queue is not configured.
 pub(super) fn plain(name: &str) -> Config {
     let mut config = Config::default();
     if name.ends_with(DEAD) {
@@ -155,7 +155,7 @@ pub(super) fn configured(view: View<'_>, keys: &Keys) -> Option<Config> {
     view.get(&keys.config()).map(|record| decoded(&record.value))
 }
 
-/// Where its dead letters go. Dead letters die no more, unless they are told where.
+/// Returns the name of a queue's dead-letter queue. A dead-letter queue has none, unless one is configured.
 pub(super) fn dead_letter(config: &Config, name: &str) -> Option<String> {
     match &config.dead_letter {
         Some(named) => Some(named.to_string()),
@@ -210,7 +210,7 @@ pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
     })
 }
 
-/// The line of receivers, the first `limit`.
+/// Returns the first `limit` waiting receivers.
 #[must_use]
 pub fn consumers(view: View<'_>, queue: &str, limit: usize) -> Vec<Consumer> {
     let keys = Keys::new(queue);
@@ -222,17 +222,17 @@ pub fn consumers(view: View<'_>, queue: &str, limit: usize) -> Vec<Consumer> {
     view.under(keys.waiters()).take(limit).filter_map(consumer).collect()
 }
 
-/// The consumer of a queue that has one.
+/// The active consumer of a `single_active` queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OneConsumer {
     pub session: SessionId,
-    /// The revision at which it became that: it rises with each.
+    /// The revision at which it became active. It is greater for each new consumer.
     pub since: Revision,
-    /// Log time of that.
+    /// The log time at which it became active.
     pub at: Timestamp,
 }
 
-/// The one consumer of a queue, if it has one.
+/// Returns the queue's active consumer, if it has one.
 #[must_use]
 pub fn consumer(view: View<'_>, queue: &str) -> Option<OneConsumer> {
     let record = view.get(&watched_consumer(queue))?;
@@ -240,13 +240,13 @@ pub fn consumer(view: View<'_>, queue: &str) -> Option<OneConsumer> {
     Some(OneConsumer { session: record.session?, since: record.mod_revision, at })
 }
 
-/// What changes when another becomes the one consumer.
+/// Returns the key that changes when the active consumer changes.
 #[must_use]
 pub fn watched_consumer(queue: &str) -> Key {
     Keys::new(queue).active()
 }
 
-/// How many receivers are in line ahead of a ticket, or at all. Costs them.
+/// Counts the receivers ahead of `ticket`, or all waiting receivers if it is `None`. The cost is linear in the result.
 #[must_use]
 pub fn ahead(view: View<'_>, queue: &str, ticket: Option<Ticket>) -> u64 {
     let keys = Keys::new(queue);
@@ -255,14 +255,14 @@ pub fn ahead(view: View<'_>, queue: &str, ticket: Option<Ticket>) -> u64 {
     line.take_while(|(key, _)| own.as_ref().is_none_or(|own| *key < own)).count() as u64
 }
 
-/// Whether a receipt is of a delivery that has neither been settled nor come back.
+/// Returns whether a receipt belongs to a delivery that has been neither settled nor requeued.
 #[must_use]
 pub fn is_current(view: View<'_>, queue: &str, receipt: super::Receipt) -> bool {
     let flight = view.get(&Keys::of_queue(view, queue).flight(receipt.id));
     flight.is_some_and(|record| decoded::<Flight>(&record.value).delivery == receipt.delivery)
 }
 
-/// The receipts of what a session has in flight in a queue.
+/// Returns the receipts of a session's in-flight messages in a queue.
 #[must_use]
 pub fn receipts(view: View<'_>, queue: &str, session: SessionId) -> Vec<super::Receipt> {
     let receipt = |key: Key| {
@@ -272,19 +272,19 @@ pub fn receipts(view: View<'_>, queue: &str, session: SessionId) -> Vec<super::R
     flights(view, queue, session).into_iter().filter_map(receipt).collect()
 }
 
-/// The keys of what a session has in flight in a queue: one that changes is settled.
+/// Returns the keys of a session's in-flight messages in a queue. A key changes when its message is settled.
 #[must_use]
 pub fn flights(view: View<'_>, queue: &str, session: SessionId) -> Vec<Key> {
     view.attached_under(session, Keys::of_queue(view, queue).flights().as_bytes()).cloned().collect()
 }
 
-/// One message, not yet read.
+/// Looks up one message without copying it.
 #[must_use]
 pub fn find(view: View<'_>, queue: &str, id: MessageId) -> Option<Found> {
     found(view, &Keys::of_queue(view, queue), id, id.bytes().to_vec())
 }
 
-/// A message where it stands. Nothing of it is copied before it is read, which needs the state no more.
+/// A handle to a message and its state. Nothing is copied until [`Self::read`], which needs no access to the store.
 #[derive(Debug, Clone)]
 pub struct Found {
     id: MessageId,
@@ -292,7 +292,7 @@ pub struct Found {
     standing: Standing,
     tally: Tally,
     place: Option<Ordinal>,
-    /// For the next page.
+    /// The pagination cursor that continues after this message.
     pub position: Vec<u8>,
 }
 
@@ -348,7 +348,7 @@ fn standing(view: View<'_>, keys: &Keys, id: MessageId, body: &Body<'_>) -> (Sta
     (Standing::Blocked, tally.unwrap_or_default())
 }
 
-/// What a message of a barrier queue is, once its generation is released.
+/// Returns the generation details of a barrier queue's message, once its generation is released.
 pub(super) fn place(view: View<'_>, keys: &Keys, arrival: &Arrival<'_>) -> Option<Ordinal> {
     let slot = if arrival.role == Role::Item { arrival.slot } else { arrival.number };
     let generation: Generation = decoded(&view.get(&keys.generation(slot))?.value);
@@ -363,7 +363,7 @@ pub(super) fn place(view: View<'_>, keys: &Keys, arrival: &Arrival<'_>) -> Optio
     })
 }
 
-/// Whether an item waits for its generation, or is not for receivers.
+/// Returns whether an item is withheld, because its generation is not being delivered or is not for receivers.
 fn held(view: View<'_>, keys: &Keys, arrival: &Arrival<'_>) -> bool {
     let head = head(view, keys).unwrap_or_default();
     let barrier = view.get(&keys.config()).and_then(|record| decoded::<Config>(&record.value).barrier);
@@ -372,19 +372,19 @@ fn held(view: View<'_>, keys: &Keys, arrival: &Arrival<'_>) -> bool {
     arrival.role == Role::Item && !(works && front)
 }
 
-/// Whether the record of a delivery begins one: it is not the same that was there before.
+/// Returns whether an in-flight record starts a new delivery, rather than updating the previous one.
 pub(super) fn is_delivery(record: &Record, previous: Option<&Record>) -> bool {
     let delivery = |record: &Record| decoded::<Flight>(&record.value).delivery;
     previous.is_none_or(|previous| delivery(previous) != delivery(record))
 }
 
-/// Whether a ready message has been delivered before, from the record of its place.
+/// Returns whether a ready message has been delivered before, given the record of its ready key.
 pub(super) fn was_delivered(record: &Record) -> bool {
     let tally: Tally = decoded(&record.value);
     tally.deliveries > 0
 }
 
-/// What an event did to where one message stands: it `entered` the state, or `left` it.
+/// Describes an event as a message having `entered` or `left` a state.
 #[must_use]
 pub fn moved(event: &Event) -> Option<(Described, State)> {
     let (name, part) = Keys::of(&event.key)?;
@@ -404,7 +404,7 @@ pub fn moved(event: &Event) -> Option<(Described, State)> {
     Some((Described { family: NAME, op, name, item, session, token: None }, state))
 }
 
-/// Whether an event is about messages, and not about who receives them or how the queue is configured.
+/// Returns whether an event is about messages, rather than about receivers or the configuration.
 #[must_use]
 pub fn of_messages(event: &Event) -> bool {
     let part = Keys::of(&event.key).map(|(_, part)| part);
@@ -414,7 +414,7 @@ pub fn of_messages(event: &Event) -> bool {
     )
 }
 
-/// The message that an event has brought in: what it says.
+/// Returns the value of the message that an event added.
 #[must_use]
 pub fn said(event: &Event) -> Option<Value> {
     let Some((_, Part::Body(_))) = Keys::of(&event.key) else { return None };
@@ -422,7 +422,7 @@ pub fn said(event: &Event) -> Option<Value> {
     Some(Value::from(body.value))
 }
 
-/// What a change of a generation's record means; `None` for mere counting.
+/// Returns the event name for a change to a generation's record, or `None` if only its counts changed.
 pub(super) fn told(record: &Record, previous: Option<&Record>, there: bool) -> Option<&'static str> {
     let now: Generation = decoded(&record.value);
     let before = previous.map(|record| decoded::<Generation>(&record.value));

@@ -1,4 +1,4 @@
-//! What can be done with queues, and how they are configured.
+//! The operations and the configuration of queues.
 
 use coracle_store::command::Attach;
 use coracle_store::{ContentType, Millis, Revision, SessionId, Value};
@@ -13,41 +13,42 @@ pub enum Operation {
     Send(#[n(0)] Send),
     #[n(1)]
     Receive(#[n(0)] Receive),
-    /// A receiver that waited takes what it was assigned; from now on its visibility runs.
+    /// Collects the messages assigned to a receiver that waited. This starts their visibility timeout.
     #[n(2)]
     Collect(#[n(0)] Box<str>, #[n(1)] Ticket),
-    /// A receiver gives up waiting; what it was assigned and did not collect returns. Nothing if it is gone already.
+    /// Removes a waiting receiver and requeues its uncollected messages. Does nothing if the receiver is already gone.
     #[n(3)]
     Leave(#[n(0)] Box<str>, #[n(1)] Ticket),
     #[n(4)]
     Ack(#[n(0)] Receipts),
     #[n(5)]
     Nack(#[n(0)] Receipts, #[n(1)] Nack),
-    /// The visibility begins anew, with this span or that of the queue.
+    /// Restarts the visibility timeout, with this duration or the queue's default.
     #[n(6)]
     Renew(#[n(0)] Receipts, #[n(1)] Option<Millis>),
-    /// Take one message out, whatever its state.
+    /// Removes one message in any state.
     #[n(7)]
     Remove(#[n(0)] Box<str>, #[n(1)] MessageId),
-    /// Remove messages, a slice of them: those sent up to this revision, and those in flight only if told so.
+    /// Removes one batch of the messages sent up to this revision. In-flight messages are included only if true.
     #[n(8)]
     Purge(#[n(0)] Box<str>, #[n(1)] Revision, #[n(2)] bool),
-    /// Bring dead letters back to the queues they died in, or to this one; at most so many, from behind this one on.
+    /// Moves dead letters back to their original queues. The fields are the queue, an optional other destination, the
+    /// maximum number of messages, and the message after which to start.
     #[n(9)]
     Redrive(#[n(0)] Box<str>, #[n(1)] Option<Box<str>>, #[n(2)] u32, #[n(3)] Option<MessageId>),
-    /// Configure, or with `None` be an ordinary queue again.
+    /// Sets the configuration. `None` restores the defaults.
     #[n(10)]
     Configure(#[n(0)] Box<str>, #[n(1)] Option<Config>),
-    /// Deliver nothing, or go on.
+    /// Pauses (true) or resumes delivery.
     #[n(11)]
     Pause(#[n(0)] Box<str>, #[n(1)] bool),
-    /// Hand the part of the one consumer to another living session.
+    /// Transfers the role of active consumer from the first session to the second, which must be alive.
     #[n(12)]
     Transfer(#[n(0)] Box<str>, #[n(1)] SessionId, #[n(2)] SessionId),
-    /// Signal, open or break the generation of a barrier queue.
+    /// Signals, opens or breaks the filling generation of a barrier queue.
     #[n(13)]
     Control(#[n(0)] Control),
-    /// The queue is gone, with its configuration and whatever is in it; who waits goes on waiting.
+    /// Deletes the queue with its configuration and messages. Waiting receivers continue to wait.
     #[n(14)]
     Delete(#[n(0)] Box<str>),
 }
@@ -56,10 +57,10 @@ pub enum Operation {
 pub struct Send {
     #[n(0)]
     pub queue: Box<str>,
-    /// 1..=1000, all or none, one behind the other.
+    /// 1..=1000 messages, which are added atomically and consecutively.
     #[n(1)]
     pub messages: Vec<Message>,
-    /// The session whose end withdraws the items of a barrier queue before their release; `None` everywhere else.
+    /// For a barrier queue, the session whose end withdraws the items before their release. Otherwise `None`.
     #[n(2)]
     pub attach: Attach,
 }
@@ -70,28 +71,28 @@ pub struct Message {
     pub value: Value,
     #[n(1)]
     pub content_type: ContentType,
-    /// 0..=9, the highest first; only in a queue of kind priority.
+    /// 0..=9, highest first. Only allowed in a priority queue.
     #[n(2)]
     pub priority: u8,
-    /// At most one message of a group is in flight.
+    /// The message group. At most one message of a group is in flight at a time.
     #[n(3)]
     pub group: Option<Box<str>>,
     #[n(4)]
     pub delay: Millis,
-    /// Not delivered later than this after the send.
+    /// The message is not delivered later than this after the send.
     #[n(5)]
     pub ttl: Option<Millis>,
-    /// Sent again with the same id within the window: the same message.
+    /// A send that repeats this ID within the deduplication window refers to the same message.
     #[n(6)]
     pub dedup_id: Option<Box<str>>,
     #[n(7)]
     pub headers: Vec<Header>,
-    /// The producer's name of an item of a barrier queue: once a generation.
+    /// For a barrier queue, the producer's ID for the item. It is unique within a generation.
     #[n(8)]
     pub item: Option<Box<str>>,
 }
 
-/// A name and a value that travel with a message.
+/// A name and value that are delivered with a message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Header {
     #[n(0)]
@@ -106,23 +107,23 @@ pub struct Receive {
     pub queue: Box<str>,
     #[n(1)]
     pub terms: Terms,
-    /// The session that consumes, or a private one that lives while its receiver waits (or longer, if bound).
+    /// The consuming session, or a private session that lives while the receiver waits (longer, if `bound` is set).
     #[n(2)]
     pub attach: Attach,
-    /// Join the line if there is nothing.
+    /// Whether to join the wait queue if no message is ready.
     #[n(3)]
     pub wait: bool,
-    /// Acknowledged in the same entry.
+    /// Receipts to acknowledge in the same entry.
     #[n(4)]
     pub acks: Vec<Receipt>,
 }
 
-/// Proof of one delivery of one message.
+/// Identifies one delivery of one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Receipt {
     #[n(0)]
     pub id: MessageId,
-    /// The revision of the entry that assigned it.
+    /// The revision of the entry that assigned the message.
     #[n(1)]
     pub delivery: Revision,
 }
@@ -134,23 +135,23 @@ pub struct Receipts {
     /// 1..=100.
     #[n(1)]
     pub receipts: Vec<Receipt>,
-    /// Refuse everything if one is stale.
+    /// Whether to reject the whole operation if any receipt is stale.
     #[n(2)]
     pub all: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Nack {
-    /// Instead of the queue's back-off.
+    /// The delay before the next delivery. It overrides the queue's backoff.
     #[n(0)]
     pub delay: Option<Millis>,
-    /// The delivery does not count: a worker that shuts down.
+    /// If true, the delivery does not count as an attempt, for example because the worker is shutting down.
     #[n(1)]
     pub uncounted: bool,
-    /// To the dead letters at once.
+    /// Whether to dead-letter the message immediately.
     #[n(2)]
     pub fatal: bool,
-    /// For people; kept with the message.
+    /// A free-form reason, which is stored with the message.
     #[n(3)]
     pub reason: Box<str>,
 }
@@ -167,37 +168,37 @@ pub enum Kind {
     Barrier,
 }
 
-/// What a send to a full queue does. [Topics](crate::topic::Overflow) store the same words under other numbers.
+/// What a send to a full queue does. [Topics](crate::topic::Overflow) have the same variants with other stored numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Overflow {
     #[default]
     #[n(0)]
     Reject,
-    /// The oldest ready message of the lowest priority goes to the dead letters.
+    /// The oldest ready message of the lowest priority is dead-lettered.
     #[n(1)]
     DropOldest,
 }
 
-/// How a queue behaves.
+/// The configuration of a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Config {
     #[n(0)]
     pub kind: Kind,
-    /// From a delivery until the message is visible again.
+    /// The visibility timeout: how long after a delivery the message becomes visible again.
     #[n(1)]
     pub visibility: Millis,
-    /// Failed deliveries that make a dead letter; 0 is never.
+    /// The number of failed deliveries after which a message is dead-lettered. 0 means never.
     #[n(2)]
     pub max_deliveries: u32,
-    /// `None` is the queue's name with `.dead`.
+    /// The dead-letter queue. `None` means the queue's name followed by `.dead`.
     #[n(3)]
     pub dead_letter: Option<Box<str>>,
     #[n(4)]
     pub retry: Option<Backoff>,
     #[n(5)]
     pub retention: Millis,
-    /// `None` is as many as the quota allows.
+    /// The maximum number of messages. With `None`, only the quota limits it.
     #[n(6)]
     pub max_length: Option<u64>,
     #[n(7)]
@@ -208,15 +209,15 @@ pub struct Config {
     pub single_active: bool,
     #[n(10)]
     pub paused: bool,
-    /// Of a queue of kind barrier, and only there.
+    /// Set for a barrier queue, and only for one.
     #[n(11)]
     pub barrier: Option<Barrier>,
-    /// Nobody has asked for it: it is there because the queue is paused, and goes when the queue goes on.
+    /// Set if the configuration exists only because the queue is paused. It is then deleted when the queue resumes.
     #[n(12)]
     pub implied: Option<bool>,
 }
 
-/// The delay after the n-th failed delivery: `min` times `factor` to the n-1, at most `max`.
+/// Exponential backoff. The delay after the nth failed delivery is `min * factor^(n-1)`, at most `max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Backoff {
     #[n(0)]

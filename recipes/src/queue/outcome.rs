@@ -1,4 +1,4 @@
-//! What queues answer.
+//! The outcomes and rejections of queue operations.
 
 use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
 use minicbor::{Decode, Encode};
@@ -11,13 +11,14 @@ pub enum Outcome {
     Sent(#[n(0)] Vec<Sent>),
     #[n(1)]
     Delivered(#[n(0)] Delivered),
-    /// In line. The place belongs to the session; follow it with [`turn`], then collect.
+    /// The receiver is waiting, attached to the session. Poll it with [`receiver_state`], and then collect. The last
+    /// field reports which of the receive's `acks` were current.
     #[n(2)]
     Waiting(#[n(0)] Ticket, #[n(1)] SessionId, #[n(2)] Vec<bool>),
-    /// Which receipts were current, in the order asked; those deliveries are settled, or renewed for so long.
+    /// Which receipts were current, in request order. Those deliveries were settled, or renewed for the given time.
     #[n(3)]
     Settled(#[n(0)] Vec<bool>, #[n(1)] Option<Millis>),
-    /// So many messages were removed or moved, and whether there may be more.
+    /// The number of messages that were removed or moved, and whether there may be more.
     #[n(4)]
     Moved(#[n(0)] u64, #[n(1)] bool),
     /// Whether the queue was not configured before.
@@ -25,10 +26,10 @@ pub enum Outcome {
     Configured(#[n(0)] bool),
     #[n(6)]
     Done,
-    /// The generation that was signalled, opened or broken; whether it is released by that; its items.
+    /// The generation that was signaled, opened or broken, whether this released it, and its number of items.
     #[n(7)]
     Controlled(#[n(0)] u64, #[n(1)] bool, #[n(2)] u64),
-    /// So many dead letters were brought back; if there may be more, behind which one.
+    /// The number of dead letters that were moved back and, if there may be more, the message to continue after.
     #[n(8)]
     Redriven(#[n(0)] u64, #[n(1)] Option<MessageId>),
 }
@@ -37,13 +38,13 @@ pub enum Outcome {
 pub struct Sent {
     #[n(0)]
     pub id: MessageId,
-    /// It had been sent before: this is the first one's id.
+    /// Whether the message had been sent before. If so, `id` is the ID of the first send.
     #[n(1)]
     pub duplicate: bool,
-    /// The generation it belongs to, in a barrier queue.
+    /// In a barrier queue, the generation that the item belongs to.
     #[n(2)]
     pub generation: Option<u64>,
-    /// What the item of a barrier queue lives with until its generation is released.
+    /// In a barrier queue, the session to which the item is attached until its generation is released.
     #[n(3)]
     pub session: Option<SessionId>,
 }
@@ -55,20 +56,20 @@ pub struct Delivered {
     /// Which of the receive's `acks` were current.
     #[n(1)]
     pub acked: Vec<bool>,
-    /// The session the deliveries depend on.
+    /// The session to which the deliveries are attached.
     #[n(2)]
     pub session: Option<SessionId>,
 }
 
-/// A message on its way to its consumer.
+/// A message as it is delivered to its consumer.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Delivery {
     #[n(0)]
     pub id: MessageId,
-    /// Of the receipt.
+    /// The delivery revision, which forms the receipt together with `id`.
     #[n(1)]
     pub delivery: Revision,
-    /// This one included.
+    /// The number of deliveries, including this one.
     #[n(2)]
     pub deliveries: u32,
     #[n(3)]
@@ -83,38 +84,39 @@ pub struct Delivery {
     pub value: Value,
     #[n(8)]
     pub content_type: ContentType,
-    /// Visible again then, if the session does not end before; `None` if only the session decides, or it is gone.
+    /// When the message becomes visible again, unless the session ends first. `None` if only the session's end requeues
+    /// it, or if it was already deleted (at most once).
     #[n(9)]
     pub until: Option<Timestamp>,
     #[n(10)]
     pub death: Option<Death>,
-    /// Its place in a barrier queue.
+    /// The message's place in a barrier queue's generation.
     #[n(11)]
     pub place: Option<Ordinal>,
-    /// In flight since then; `None` if it is gone.
+    /// When the message went in flight. `None` if it was already deleted (at most once).
     #[n(12)]
     pub since: Option<Timestamp>,
 }
 
-/// What a delivered message of a barrier queue is.
+/// The role and place of a delivered message within its barrier queue generation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Ordinal {
     #[n(0)]
     pub role: Role,
     #[n(1)]
     pub generation: u64,
-    /// Of an item: 0..size, in the order of arrival.
+    /// For an item, its index in arrival order: 0..size.
     #[n(2)]
     pub ordinal: Option<u64>,
-    /// Items of the generation when it was released.
+    /// The number of items in the generation when it was released.
     #[n(3)]
     pub size: u64,
-    /// As its producer named it.
+    /// The item ID that the producer gave it.
     #[n(4)]
     pub id: Option<Box<str>>,
 }
 
-/// How a message came to be a dead letter.
+/// Where a dead letter came from, and why it was dead-lettered.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Death {
     #[n(0)]
@@ -123,62 +125,62 @@ pub struct Death {
     pub id: MessageId,
     #[n(2)]
     pub deliveries: u32,
-    /// `max_deliveries`, `overflow`, or what a fatal nack said.
+    /// `max_deliveries`, `overflow`, or the reason given in a nack.
     #[n(3)]
     pub reason: Box<str>,
-    /// When it was sent to that queue.
+    /// When the message was sent to the original queue.
     #[n(4)]
     pub sent: Timestamp,
-    /// What it was there, and will be again if it is brought back.
+    /// The original priority. A redrive restores it, as well as `group` and `item`.
     #[n(5)]
     pub priority: Option<u8>,
     #[n(6)]
     pub group: Option<Box<str>>,
-    /// As its producer named it.
+    /// The item ID that the producer gave it.
     #[n(7)]
     pub item: Option<Box<str>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Refusal {
-    /// Messages in the queue, and how many it takes.
+    /// The queue is full. Contains its length and its maximum length.
     #[n(0)]
     Full(#[n(0)] u64, #[n(1)] u64),
-    /// Settled, timed out or never given.
+    /// The delivery was already settled, has timed out, or never existed.
     #[n(1)]
     ReceiptStale(#[n(0)] Receipt),
     #[n(2)]
     MessageNotFound(#[n(0)] MessageId),
-    /// The queue is of this kind, and what was asked is not for that.
+    /// The queue's kind does not support the named option or operation.
     #[n(3)]
     WrongKind(#[n(0)] Kind, #[n(1)] Box<str>),
-    /// A queue with `single_active` knows its consumers by their sessions.
+    /// A `single_active` queue requires a session, because it identifies consumers by their sessions.
     #[n(4)]
     SessionRequired,
     #[n(5)]
     TooManyWaiters(#[n(0)] u64),
-    /// The kind changes only while the queue is empty: messages in it.
+    /// The kind can only change while the queue is empty. Contains the number of messages.
     #[n(6)]
     NotEmpty(#[n(0)] u64),
-    /// Neither in line nor assigned anything.
+    /// The receiver is not waiting and has no assigned messages.
     #[n(7)]
     TicketGone,
-    /// The session is not the queue's one consumer.
+    /// The session is not the queue's active consumer. Contains the one that is, if any.
     #[n(8)]
     NotActive(#[n(0)] Option<SessionId>),
-    /// Nothing of that name.
+    /// The queue or its configuration does not exist.
     #[n(9)]
     NotFound,
     /// The queue is not configured to wait for a signal of that name.
     #[n(10)]
     SignalUnknown(#[n(0)] Box<str>),
-    /// Only the current holder of this claim controls the queue.
+    /// Only the current holder of the named lock or election may control the queue.
     #[n(11)]
     NotInCharge(#[n(0)] Box<str>),
-    /// A delay, and the retention that would drop the message first.
+    /// The delay, and the retention that would drop the message before the delay ends.
     #[n(12)]
     DelayPastRetention(#[n(0)] Millis, #[n(1)] Millis),
-    /// The same with the ttl of the message.
+    /// The delay, and the message's TTL that would drop it before the delay ends.
     #[n(13)]
     DelayPastTtl(#[n(0)] Millis, #[n(1)] Millis),
 }

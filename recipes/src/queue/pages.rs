@@ -1,4 +1,4 @@
-//! Pages of messages, by the state they are in.
+//! Lists a queue's messages in pages, optionally filtered by state.
 
 use coracle_store::{Key, View};
 
@@ -12,22 +12,22 @@ use super::state::Role;
 /// Which messages to list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Messages {
-    /// In the order of delivery (ready), of the sends (all, delayed, in flight), or by group (blocked).
+    /// Ready messages are listed in delivery order, blocked ones by group, and all others in send order.
     pub state: Option<State>,
-    /// Behind this position, as [`Item::position`] gave it.
+    /// The cursor to continue after, from [`MessageDetails::position`].
     pub after: Option<Vec<u8>>,
     pub limit: usize,
 }
 
-/// Where messages of one state are.
+/// A range of keys that holds messages of one state.
 struct Stretch {
-    /// The first key that may be one.
+    /// The first key of the range.
     from: Key,
-    /// What all of them begin with.
+    /// The prefix of all keys in the range.
     prefix: Key,
 }
 
-/// A page of messages. Costs what it answers.
+/// Returns a page of messages. The cost is proportional to the size of the page.
 #[must_use]
 pub fn messages(view: View<'_>, queue: &str, wanted: &Messages) -> Vec<Item> {
     let keys = Keys::of_queue(view, queue);
@@ -38,7 +38,7 @@ pub fn messages(view: View<'_>, queue: &str, wanted: &Messages) -> Vec<Item> {
     positions(view, queue, wanted).into_iter().filter_map(shown).collect()
 }
 
-/// The same, but only where they are: no message is looked at.
+/// Like [`messages`], but returns only the cursors and reads no message.
 #[must_use]
 pub fn positions(view: View<'_>, queue: &str, wanted: &Messages) -> Vec<Vec<u8>> {
     let keys = Keys::of_queue(view, queue);
@@ -57,7 +57,7 @@ pub fn positions(view: View<'_>, queue: &str, wanted: &Messages) -> Vec<Vec<u8>>
             .map(|(key, _)| key)
             .take_while(move |key| key.as_bytes().starts_with(prefix.as_bytes()))
     });
-    // What a queue says of itself is no item, and is never held.
+    // Batch and finalizer messages are not items, and are never held.
     let item = |key: &&Key| Position::last_of(key).is_some_and(|place| place.order == Role::Item.order());
     let found = found.filter(|key| wanted.state != Some(State::Held) || item(key));
     found.take(wanted.limit).map(|key| key.as_bytes()[part.as_bytes().len()..].to_vec()).collect()
@@ -67,7 +67,8 @@ fn whole(part: Key) -> (Key, Vec<Stretch>) {
     (part.clone(), vec![Stretch { from: part.clone(), prefix: part }])
 }
 
-/// What a receiver may have: of a barrier queue the generation at the front, and what follows others.
+/// Returns the ranges of deliverable messages. For a barrier queue, these are the front generation and the finalizers
+/// of generations that are not drained in order.
 fn ready(view: View<'_>, keys: &Keys, queue: &str) -> Vec<Stretch> {
     let head = head(view, keys).unwrap_or_default();
     let mut parts = match look::config(view, keys, queue).barrier {
@@ -83,7 +84,7 @@ fn ready(view: View<'_>, keys: &Keys, queue: &str) -> Vec<Stretch> {
     parts.into_iter().map(|prefix| Stretch { from: prefix.clone(), prefix }).collect()
 }
 
-/// Items of all generations but the one that is worked on.
+/// Returns the range of the items of all generations except the one being delivered.
 fn held(view: View<'_>, keys: &Keys, queue: &str) -> Vec<Stretch> {
     let head = head(view, keys).unwrap_or_default();
     let Some(barrier) = look::config(view, keys, queue).barrier else { return Vec::new() };
@@ -92,7 +93,7 @@ fn held(view: View<'_>, keys: &Keys, queue: &str) -> Vec<Stretch> {
     vec![Stretch { from, prefix: keys.all_ready() }]
 }
 
-/// Items of a released generation that nobody has taken out, in their order.
+/// Returns the remaining items of a released generation, in order.
 pub(super) fn items_of(
     view: View<'_>,
     keys: &Keys,

@@ -1,4 +1,4 @@
-//! Looking at barrier queues: how far a generation is, and where a producer's own item stands.
+//! Read-only access to barrier queues: the progress of generations, and the state of a producer's own item.
 
 use std::cmp::Ordering;
 
@@ -11,43 +11,43 @@ use super::state::{Body, Head, Role};
 use super::{Barrier, Config, Found, decoded};
 use crate::names;
 
-/// A barrier queue, seen from outside.
+/// The progress of a barrier queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
-    /// As it was configured, whole.
+    /// The complete barrier configuration.
     pub barrier: Barrier,
-    /// The one that fills.
+    /// The generation that is filling.
     pub filling: Generation,
-    /// Declared ids that are not there, at most 100 of them.
+    /// Up to 100 of the IDs in `contains` that have not arrived.
     pub missing: Vec<Box<str>>,
-    /// The one that is delivered now.
+    /// The generation that is being delivered.
     pub draining: Option<Generation>,
-    /// Released ones that wait for their turn.
+    /// The number of released generations that wait to be delivered.
     pub waiting: u64,
 }
 
-/// Where a producer's own item stands.
+/// The state of a producer's own item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Own {
-    /// In the generation that fills: its number, and how many items it has.
+    /// The item is in the filling generation. Contains the generation's number and its number of items.
     Filling(u64, u64),
     Released {
         generation: u64,
         ordinal: u64,
         size: u64,
-        /// With the item's id: its receipt.
+        /// The revision that forms the receipt, together with the message ID.
         delivery: Revision,
-        /// It may go: always, but with `strict`.
+        /// Whether the producer may proceed. This is always true unless the queue is `strict`.
         turn: bool,
     },
-    /// Withdrawn, settled, swept out.
+    /// The item was withdrawn, settled or swept.
     Gone,
 }
 
-/// Missing ids shown.
+/// Maximum number of missing IDs that are listed.
 const SHOWN: usize = 100;
 
-/// How far a barrier queue is; `None` if it is none.
+/// Returns a barrier queue's progress, or `None` if the queue is not a barrier queue.
 #[must_use]
 pub fn progress(view: View<'_>, queue: &str) -> Option<Progress> {
     let keys = Keys::of_queue(view, queue);
@@ -70,7 +70,7 @@ pub fn progress(view: View<'_>, queue: &str) -> Option<Progress> {
     })
 }
 
-/// Released generations that are delivered in turn and not done.
+/// Counts the released generations that are drained in order and are not done.
 fn in_line(view: View<'_>, keys: &Keys, head: &Head) -> u64 {
     let counted = || {
         let generations = view.under(keys.generations());
@@ -80,7 +80,7 @@ fn in_line(view: View<'_>, keys: &Keys, head: &Head) -> u64 {
     if head.front < head.filling { head.in_line.unwrap_or_else(counted) } else { 0 }
 }
 
-/// The configuration with the parts of a barrier that have keys of their own.
+/// Completes a configuration with the barrier fields that are stored under their own keys.
 pub(super) fn whole(view: View<'_>, keys: &Keys, mut config: Config) -> Config {
     if let Some(barrier) = &mut config.barrier {
         let prefix = keys.all_declared();
@@ -93,7 +93,7 @@ pub(super) fn whole(view: View<'_>, keys: &Keys, mut config: Config) -> Config {
     config
 }
 
-/// Where the item of that message stands, for its producer.
+/// Returns the state of an item for its producer.
 #[must_use]
 pub fn own(view: View<'_>, queue: &str, id: MessageId) -> Own {
     let keys = Keys::of_queue(view, queue);
@@ -117,7 +117,7 @@ pub fn own(view: View<'_>, queue: &str, id: MessageId) -> Own {
     }
 }
 
-/// Whether a released item may go: with `strict` it is the first of the generation whose turn it is.
+/// Returns whether a released item may proceed. With `strict`, it must be the first item of the front generation.
 pub(super) fn is_turn(
     view: View<'_>,
     keys: &Keys,
@@ -135,8 +135,8 @@ pub(super) fn is_turn(
     slot == head.front && first.is_some_and(|first| first.id == id)
 }
 
-/// What to watch for a producer that waits for its own item: that it goes, and what must happen before its turn. So a
-/// settled item wakes the producer behind it, not all of them.
+/// Returns the keys that a producer watches while it waits for its own item: the item itself, and whatever must happen
+/// before it may proceed. Settling an item therefore wakes only the next producer.
 #[must_use]
 pub fn watched_own(view: View<'_>, queue: &str, id: MessageId) -> Vec<Key> {
     let keys = Keys::of_queue(view, queue);
@@ -156,14 +156,15 @@ pub fn watched_own(view: View<'_>, queue: &str, id: MessageId) -> Vec<Key> {
     watched
 }
 
-/// What to watch for the next generation that is released, and for a queue that begins again and has its releases elsewhere.
+/// Selects the keys to watch for the next release. This includes the configuration key, because a deleted queue may
+/// start a new incarnation whose release keys have a different prefix.
 #[must_use]
 pub fn watched_releases(view: View<'_>, queue: &str) -> [Selection; 2] {
     let keys = Keys::of_queue(view, queue);
     [Selection::Prefix(keys.releases().as_bytes().to_vec()), Selection::Key(keys.config())]
 }
 
-/// The newest released generation behind `after` whose items everybody may read, and its revision.
+/// Returns the newest released generation of a broadcast queue, with its slot, if its number is greater than `after`.
 #[must_use]
 pub fn broadcast(view: View<'_>, queue: &str, after: u64) -> Option<(Generation, u64)> {
     let keys = Keys::of_queue(view, queue);
@@ -172,7 +173,7 @@ pub fn broadcast(view: View<'_>, queue: &str, after: u64) -> Option<(Generation,
     (found.stage == Stage::Released && found.number > after).then_some((found, slot))
 }
 
-/// The slot of a generation by its number: they rise together, and the number is the greater one.
+/// Finds a generation's slot by binary search. Slots and numbers increase together, and the number is the greater.
 #[must_use]
 pub fn slot_of(view: View<'_>, queue: &str, number: u64) -> Option<u64> {
     let keys = Keys::of_queue(view, queue);
@@ -194,7 +195,7 @@ pub fn slot_of(view: View<'_>, queue: &str, number: u64) -> Option<u64> {
     None
 }
 
-/// Items of a slot in their order, behind a position of an item before.
+/// Returns up to `limit` items of a slot in order, starting after the item `after`.
 #[must_use]
 pub fn items(view: View<'_>, queue: &str, slot: u64, after: Option<MessageId>, limit: usize) -> Vec<Found> {
     super::pages::items_of(view, &Keys::of_queue(view, queue), slot, after, limit)

@@ -1,4 +1,4 @@
-//! Receiving: from the front, or in line; and what becomes of those who wait.
+//! Handles receives: delivers ready messages or adds the receiver to the wait queue, and lets it collect or leave.
 
 use std::collections::BTreeMap;
 
@@ -41,16 +41,16 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: Receive) -> Result<Outcome, Sto
     }
     let to_all = desk.config.barrier.as_ref().is_some_and(|barrier| barrier.delivery == HandOut::Broadcast);
     if to_all && !desk.is_former() {
-        // There is nothing to take: it is read.
+        // The items of a broadcast queue are read, not received.
         return Err(Refusal::WrongKind(desk.config.kind, "receive".into()).into());
     }
     let acked = settle::acknowledge(&mut desk, &acks);
-    // What that made ready belongs to those who waited before.
+    // Messages that the acks made ready go first to receivers that were already waiting.
     desk.assign();
     let mut attached = false;
     let mut messages = Vec::new();
     if desk.may_take(session) {
-        // Nothing to take is not worth a session, nor a look beforehand where none is needed.
+        // Attach the session only if there is a message. An unbound receive needs neither a session nor this check.
         if terms.bound && desk.front().is_some() {
             desk.txn.attach(&attach, None)?;
             attached = true;
@@ -78,17 +78,17 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: Receive) -> Result<Outcome, Sto
 }
 
 impl Desk<'_, '_> {
-    /// Whether this receiver may have what is ready.
+    /// Returns whether this receiver may take the ready messages.
     fn may_take(&self, session: Option<SessionId>) -> bool {
         if self.config.single_active {
             return self.active().is_none_or(|active| Some(active) == session);
         }
-        // Where this entry had enough to do, what is ready still belongs to those in line.
+        // If the entry ran out of budget while assigning, the ready messages still belong to the waiting receivers.
         self.head.waiting == 0 || self.is_former() || self.front().is_none()
     }
 }
 
-/// At the end of the line.
+/// Adds a receiver to the end of the wait queue.
 fn join(desk: &mut Desk<'_, '_>, terms: Terms, session: SessionId) -> Result<Ticket, StoreRefusal> {
     desk.txn.make_room_to_drain(3 * (KEY_OVERHEAD + desk.keys.prefix().as_bytes().len() + 64))?;
     let ticket = Ticket { revision: desk.txn.revision(), number: desk.txn.number() };
@@ -99,7 +99,7 @@ fn join(desk: &mut Desk<'_, '_>, terms: Terms, session: SessionId) -> Result<Tic
     Ok(ticket)
 }
 
-/// The receiver is about to answer its caller: now it has the messages.
+/// Turns a receiver's assignment into deliveries, just before the receiver responds to its client.
 pub(super) fn collect(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Result<Outcome, StoreRefusal> {
     let mut desk = Desk::open(txn, queue);
     let key = desk.keys.parcel(ticket);
@@ -118,9 +118,9 @@ pub(super) fn collect(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Result<
         ..Delivered::default()
     };
     for id in messages {
-        // Somebody may have removed it meanwhile.
+        // The message may have been removed since it was assigned.
         let Some(flight) = desk.flight(id).filter(|flight| flight.ticket == Some(ticket)) else { continue };
-        let record = desk.record(id).expect("a message in flight has been sent");
+        let record = desk.record(id).expect("an in-flight message must have a body");
         let body = decoded(&record.value);
         delivered.messages.push(desk.depart(flight, waiter.terms, &record.content_type, body));
     }
@@ -128,7 +128,7 @@ pub(super) fn collect(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Result<
     Ok(Outcome::Delivered(delivered))
 }
 
-/// The receiver gives up.
+/// Removes a receiver that gives up, and requeues any messages that were assigned to it.
 pub(super) fn leave(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Outcome {
     let mut desk = Desk::open(txn, queue);
     let key = desk.keys.parcel(ticket);
@@ -144,7 +144,7 @@ pub(super) fn leave(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Outcome {
     Outcome::Done
 }
 
-/// Nobody has seen what was assigned: it returns as if nothing had happened.
+/// Requeues the messages of an uncollected assignment. No client has seen them, so the attempt does not count.
 pub(super) fn give_back(desk: &mut Desk<'_, '_>, ticket: Ticket, parcel: &Parcel) {
     time::clear_parcel(desk.txn, &desk.keys, ticket, parcel.until);
     for id in &parcel.messages {
@@ -154,7 +154,7 @@ pub(super) fn give_back(desk: &mut Desk<'_, '_>, ticket: Ticket, parcel: &Parcel
     }
 }
 
-/// The receivers of ended sessions leave all lines before anything is assigned in any.
+/// Removes the receivers of ended sessions from the counts of all queues, before any queue assigns messages.
 pub(super) fn released(txn: &mut Txn<'_>, queues: &BTreeMap<String, Vec<Gone<'_>>>) {
     for (name, gone) in queues {
         let left = gone.iter().filter(|gone| gone.part == Part::Waiter).count() as u64;
@@ -166,7 +166,7 @@ pub(super) fn released(txn: &mut Txn<'_>, queues: &BTreeMap<String, Vec<Gone<'_>
     }
 }
 
-/// What a session's end says of its deliveries: a crash counts, a good-bye does not.
+/// Returns whether a session's end counts as a failure of its deliveries. A crash does, and a clean close does not.
 pub(super) fn counts(cause: Cause) -> bool {
     match cause {
         Cause::SessionExpired | Cause::Broken => true,

@@ -1,4 +1,4 @@
-//! Dead letters on their way back: as what they were, and in their old order.
+//! Redrive: moves dead letters back to their queues, with their original attributes and in their original order.
 
 use std::sync::Arc;
 
@@ -12,36 +12,37 @@ use super::state::Body;
 use super::{DEAD, Death, Kind, Outcome, Refusal, SLICE, check_queue, decoded, former, look};
 use crate::{bounded, rights};
 
-/// Messages that one entry looks at: some were sent there by hand, and go nowhere of themselves.
+/// Maximum number of messages that one entry scans. Messages sent directly to a dead-letter queue have no origin, and
+/// are skipped unless the request names a destination.
 const LOOKED_AT: usize = 4 * SLICE;
-/// One entry moves no more, beside the last message.
+/// Limits on the messages and bytes that one entry moves. The last message may exceed the byte limit.
 const MOVED: usize = 250;
 const BYTES: usize = 4 * 1024 * 1024;
 
-/// Which dead letters, and where they go.
+/// Which dead letters to move, and where to.
 pub(super) struct Letters<'l> {
-    /// The queue they are in.
+    /// The dead-letter queue.
     pub source: String,
-    /// Instead of the queue in which each died.
+    /// A destination that overrides each message's original queue.
     pub to: Option<&'l str>,
     pub limit: usize,
     after: Option<MessageId>,
 }
 
-/// A letter that was taken out: where it goes, and what it was before it died.
+/// A message taken from the dead-letter queue, with its destination and origin.
 struct Letter {
     target: String,
     death: Option<Death>,
     record: Arc<Record>,
 }
 
-/// The queue named, if it is one of dead letters, or else that of its dead letters.
+/// Returns `queue` if it is a dead-letter queue or has none, and otherwise the name of its dead-letter queue.
 pub(crate) fn dead_letters(view: View<'_>, queue: &str) -> String {
     let of_it = || look::dead_letter(&look::config(view, &super::Keys::new(queue), queue), queue);
     (!queue.ends_with(DEAD)).then(of_it).flatten().unwrap_or_else(|| queue.to_owned())
 }
 
-/// From the dead letters named, or those of the queue named.
+/// Moves one batch of dead letters. `queue` is either the dead-letter queue or the queue that it belongs to.
 pub(super) fn redrive(
     txn: &mut Txn<'_>,
     who: &Principal,
@@ -63,7 +64,7 @@ pub(super) fn redrive(
     }
     let (mut taken, next) = letters.take(&mut desk);
     desk.keep();
-    // They died in another order than they were sent in.
+    // Restore the send order, which can differ from the order in which the messages were dead-lettered.
     taken.sort_by_key(|(id, letter)| letter.death.as_ref().map_or(*id, |death| death.id));
     for (_, letter) in &taken {
         let need = Verb::Write.on(rights::object(super::FAMILY, &letter.target));
@@ -77,7 +78,8 @@ pub(super) fn redrive(
 }
 
 impl Letters<'_> {
-    /// Take the first ones out that wait for nobody; and behind which one there may be more.
+    /// Removes the first ready messages that have a destination. Also returns the ID to continue after, if there may be
+    /// more.
     fn take(&self, desk: &mut Desk<'_, '_>) -> (Vec<(MessageId, Letter)>, Option<MessageId>) {
         let (mut found, mut last, mut bytes) = (Vec::new(), None, 0);
         let view = desk.txn.view();
@@ -111,7 +113,7 @@ impl Letters<'_> {
 }
 
 impl Letter {
-    /// As it was before it died, if its queue still knows such messages.
+    /// Adds the message to its destination, with those original attributes that the destination's kind supports.
     fn send(&self, txn: &mut Txn<'_>) {
         let body: Body<'_> = decoded(&self.record.value);
         let mut desk = Desk::open(txn, &self.target);

@@ -1,4 +1,4 @@
-//! Sending: a batch is all or nothing, and in a row.
+//! Handles sends. The messages of a batch are added atomically and consecutively.
 
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES, TTL_MS, VALUE_BYTES};
@@ -18,7 +18,7 @@ pub(super) fn send(txn: &mut Txn<'_>, wanted: Send) -> Result<Outcome, StoreRefu
     messages.iter().try_for_each(|message| fits(desk.config.kind, message, &attach))?;
     if let Attach::Private(open) = &attach {
         if desk.config.kind == Kind::Barrier {
-            // The `ttl` is that of the session of its own, as everywhere.
+            // In a barrier queue, `ttl` is the TTL of the private session, as it is for the other recipes.
             let ttl = open.ttl.0;
             if !TTL_MS.contains(&ttl) {
                 let bound = ttl.clamp(*TTL_MS.start(), *TTL_MS.end());
@@ -80,7 +80,7 @@ fn one(desk: &mut Desk<'_, '_>, message: Message, session: Option<SessionId>) ->
     Ok(sent)
 }
 
-/// Bytes that a message and its standing count against the quota, roughly and never too little.
+/// Estimates how many bytes of the quota a message and its state keys use. It never underestimates.
 fn growth(desk: &Desk<'_, '_>, message: &Message) -> usize {
     let text = |text: &Option<Box<str>>| text.as_ref().map_or(0, |text| 2 * text.len());
     let headers: usize =
@@ -106,14 +106,14 @@ fn check(message: &Message) -> Result<(), StoreRefusal> {
     bounded("headers", headers, 0, META_BYTES)
 }
 
-/// What only one kind of queue can do is refused by the others, not ignored.
+/// Rejects options that this kind of queue does not support, instead of ignoring them.
 fn fits(kind: Kind, message: &Message, attach: &Attach) -> Result<(), StoreRefusal> {
     let wrong = |what: &str| Err(Refusal::WrongKind(kind, what.into()).into());
     match kind {
         Kind::Fifo | Kind::Barrier if message.priority > 0 => wrong("priority"),
         Kind::Fifo | Kind::Priority if message.item.is_some() => wrong("id"),
         Kind::Fifo | Kind::Priority if matches!(attach, Attach::Session(_)) => wrong("session"),
-        // There `ttl` is that of the message.
+        // In these kinds, `ttl` is the TTL of the message.
         Kind::Fifo | Kind::Priority if *attach != Attach::None && message.ttl.is_none() => wrong("hold"),
         Kind::Barrier if message.group.is_some() => wrong("group"),
         Kind::Barrier if message.delay.0 > 0 => wrong("delay"),

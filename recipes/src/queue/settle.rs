@@ -1,4 +1,4 @@
-//! Settling: what becomes of a delivery, by its receipt or by the end of its session.
+//! Settles deliveries, either by receipt (ack, nack, renew) or because their session ended.
 
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{Cause, Flaw, Millis, Refusal as StoreRefusal, Txn};
@@ -59,7 +59,7 @@ pub(super) fn renew(
         let flight = current(&desk, *receipt);
         renewed.push(flight.is_some());
         let Some(mut flight) = flight else { continue };
-        // Without a visibility of its own the session alone decides, as before.
+        // A delivery without a visibility timeout continues to depend only on its session.
         if flight.until.is_none() && visibility.is_none() {
             continue;
         }
@@ -74,7 +74,7 @@ pub(super) fn renew(
     Ok(Outcome::Settled(renewed, Some(span)))
 }
 
-/// Those of these deliveries that are current return as if nothing had happened.
+/// Requeues those of the deliveries that are current, without counting a failure.
 pub(super) fn take_back(desk: &mut Desk<'_, '_>, receipts: &[Receipt]) {
     for receipt in receipts {
         if let Some(flight) = current(desk, *receipt) {
@@ -83,7 +83,7 @@ pub(super) fn take_back(desk: &mut Desk<'_, '_>, receipts: &[Receipt]) {
     }
 }
 
-/// Which of these receipts are current: their messages are done.
+/// Acknowledges deliveries and deletes their messages. Returns which receipts were current.
 pub(super) fn acknowledge(desk: &mut Desk<'_, '_>, receipts: &[Receipt]) -> Vec<bool> {
     let mut acked = Vec::with_capacity(receipts.len());
     for receipt in receipts {
@@ -95,7 +95,7 @@ pub(super) fn acknowledge(desk: &mut Desk<'_, '_>, receipts: &[Receipt]) -> Vec<
     acked
 }
 
-/// The delivery a receipt is of, if it is not settled. One of this very entry cannot be known to anybody.
+/// Returns the unsettled delivery of a receipt. A delivery from this same entry is ignored: no client can know it.
 fn current(desk: &Desk<'_, '_>, receipt: Receipt) -> Option<Flight> {
     let known = receipt.delivery < desk.txn.revision();
     let is_its = |flight: &Flight| flight.delivery == receipt.delivery || Flaw::OldReceiptSettles.is_on();
@@ -122,11 +122,11 @@ fn stale(wanted: &Receipts, settled: &[bool]) -> Result<(), StoreRefusal> {
     }
 }
 
-/// Sessions ended: what they had returns. Their receivers have left already.
+/// Requeues the messages of ended sessions. Their waiting receivers have already been removed.
 pub(super) fn released(txn: &mut Txn<'_>, name: &str, gone: &[Gone<'_>], cause: Cause) {
     let mut desk = Desk::open(txn, name);
     for Gone { part, key, record } in gone {
-        // What is cleared away already is nothing to this queue.
+        // Keys of an earlier incarnation do not affect the current queue.
         let lives = || Keys::life_of(key) == desk.keys.life;
         match part {
             Part::Flight(_) | Part::Ready(_) if !lives() => {}

@@ -1,4 +1,4 @@
-//! What the keys of a queue hold.
+//! The records that are stored under a queue's keys.
 
 use coracle_store::{Epoch, Millis, Revision, SessionId, Timestamp};
 use minicbor::{Decode, Encode};
@@ -7,62 +7,64 @@ use super::dropped::Dropped;
 use super::keys::{MessageId, Position};
 use super::{Death, Header};
 
-/// What is counted over a queue. There while it has a message or a waiter; a barrier queue keeps it while configured,
-/// because it numbers the generations.
+/// The counts of a queue. The record exists while the queue has messages or waiters. A barrier queue keeps it while it
+/// is configured, because it numbers the generations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Head {
-    /// Messages that the next receiver may have.
+    /// Messages that can be delivered now.
     #[n(0)]
     pub ready: u64,
-    /// Messages behind another of their group.
+    /// Messages that are blocked behind another of their group.
     #[n(1)]
     pub blocked: u64,
     #[n(2)]
     pub delayed: u64,
     #[n(3)]
     pub in_flight: u64,
-    /// Receivers in line.
+    /// The number of waiting receivers.
     #[n(4)]
     pub waiting: u64,
-    /// Somebody has configured it. Where nobody has, as for most, no configuration is looked for.
+    /// Whether the queue has a configuration. Most have none, and this flag saves the lookup.
     #[n(5)]
     pub configured: bool,
-    /// When the oldest message is to be looked at: a timer stands there.
+    /// When the retention timer next checks the oldest message.
     #[n(6)]
     pub retention: Option<Timestamp>,
-    /// The generation that is delivered, if it is not the one that fills.
+    /// The slot of the generation that is being delivered. Equal to `filling` if there is none.
     #[n(7)]
     pub front: u64,
-    /// The generation that fills.
+    /// The slot of the generation that is filling.
     #[n(8)]
     pub filling: u64,
-    /// Items of generations that are not at the front.
+    /// Items of generations that are not being delivered.
     #[n(9)]
     pub held: u64,
-    /// Bytes of the messages' values.
+    /// The total size of the message values.
     #[n(10)]
     pub bytes: u64,
-    /// The newest generation's number. It is not its slot: a broken generation that carries over ends, its slot goes on.
+    /// The newest generation's number. It differs from the slot, because a broken generation that carries over its
+    /// items keeps the slot and gets a new number.
     #[n(11)]
     pub generation: u64,
-    /// Ids that `contains` waits for.
+    /// The number of IDs that `contains` waits for.
     #[n(12)]
     pub declared: u64,
-    /// Released generations that are delivered in turn and not done. None: nobody has counted since the line was empty.
+    /// The number of released generations that are drained in order and are not done. `None` if they have not been
+    /// counted since there were last none.
     #[n(13)]
     pub in_line: Option<u64>,
-    /// Deleted with more in it than one entry clears away, a queue begins another life at once: its messages have keys of
-    /// their own, beside those that are going.
+    /// The queue's current incarnation. A new one starts when the queue is deleted with more messages than one entry
+    /// can remove. Its messages have their own keys, separate from those that await cleanup.
     #[n(14)]
     pub life: Option<u64>,
-    /// Former lives that are not cleared away yet.
+    /// The number of earlier incarnations that await cleanup.
     #[n(15)]
     pub clearing: Option<u32>,
     #[n(16)]
     pub dropped: Option<Dropped>,
 }
 
-/// A message as it was sent; never rewritten, so that a delivery does not copy it. Its content type is the record's.
+/// A message as it was sent. It is never rewritten, so a delivery does not copy it. The content type is on the record.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Body<'b> {
     #[n(0)]
@@ -71,44 +73,44 @@ pub(super) struct Body<'b> {
     pub priority: u8,
     #[b(2)]
     pub group: Option<&'b str>,
-    /// End of its ttl.
+    /// When the message's TTL ends.
     #[n(3)]
     pub expires: Option<Timestamp>,
     #[n(4)]
     pub headers: Vec<Header>,
     #[cbor(b(5), with = "minicbor::bytes")]
     pub value: &'b [u8],
-    /// How it came to be a dead letter.
+    /// Set if the message is a dead letter.
     #[n(6)]
     pub death: Option<Death>,
-    /// Its place in a generation.
+    /// Set if the message belongs to a generation of a barrier queue.
     #[b(7)]
     pub item: Option<Arrival<'b>>,
 }
 
-/// An item of a generation.
+/// The place of a message in a generation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Arrival<'b> {
     #[n(0)]
     pub slot: u64,
-    /// Counted from 0 within the generation, those that withdrew included. What stands for a generation, or follows it,
-    /// has its slot here.
+    /// The arrival number within the generation, starting at 0 and including withdrawn items. For a batch or finalizer
+    /// message, this is the slot of its generation instead.
     #[n(1)]
     pub number: u64,
-    /// As its producer named it.
+    /// The item ID that the producer gave it.
     #[b(2)]
     pub id: Option<&'b str>,
     #[n(3)]
     pub role: Role,
 }
 
-/// What a message of a barrier queue is.
+/// The role of a message in a barrier queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Role {
     #[n(0)]
     Item,
-    /// Stands for all items of its generation.
+    /// Represents all items of its generation.
     #[n(1)]
     Batch,
     /// Follows the last item of its generation.
@@ -116,28 +118,29 @@ pub enum Role {
     Finalizer,
 }
 
-/// What is remembered of a message's deliveries.
+/// The delivery history of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Tally {
-    /// Deliveries that count.
+    /// The number of deliveries that count towards `max_deliveries`.
     #[n(0)]
     pub deliveries: u32,
-    /// Why the last one failed, in the consumer's words.
+    /// The reason that the consumer gave for the last failure.
     #[n(1)]
     pub reason: Option<Box<str>>,
 }
 
-/// A message that waits for its time.
+/// The state of a delayed message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Delayed {
     #[n(0)]
     pub tally: Tally,
     #[n(1)]
     pub until: Timestamp,
-    /// It was delivered before and still stands for its group.
+    /// Whether the message was delivered before. If so, it is still the head of its group.
     #[n(2)]
     pub retry: bool,
-    /// It goes to the dead letters then, and why: the entry in which it failed had enough to do.
+    /// If set, the message is dead-lettered with this reason when the delay ends. This is used when the entry in which
+    /// it failed had used its budget.
     #[n(3)]
     pub dies: Option<Box<str>>,
 }
@@ -147,69 +150,69 @@ pub(super) struct Delayed {
 pub(super) struct Flight {
     #[n(0)]
     pub tally: Tally,
-    /// Revision of the entry that assigned it: the receipt.
+    /// The revision of the entry that assigned the message. It is part of the receipt.
     #[n(1)]
     pub delivery: Revision,
     #[n(2)]
     pub since: Timestamp,
-    /// End of the visibility; a timer stands there. None: the session alone decides.
+    /// The end of the visibility timeout, for which a timer is set. With `None`, only the session's end requeues it.
     #[n(3)]
     pub until: Option<Timestamp>,
-    /// The key is attached to it.
+    /// The session to which the key is attached.
     #[n(4)]
     pub session: Option<SessionId>,
-    /// Assigned to a receiver that waited and has not collected it yet.
+    /// Set while the message is assigned to a waiting receiver that has not collected it.
     #[n(5)]
     pub ticket: Option<super::Ticket>,
     #[n(6)]
     pub place: Position,
 }
 
-/// A receiver in line, or one that was assigned something and has yet to collect it.
+/// A receiver that is waiting, or that has an assignment to collect.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Waiter {
     #[n(0)]
     pub session: SessionId,
-    /// What it asked for.
+    /// The options of its receive request.
     #[n(1)]
     pub terms: Terms,
     #[n(2)]
     pub since: Timestamp,
 }
 
-/// How a receiver takes messages.
+/// The options of a receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Terms {
-    /// 1..=100 messages.
+    /// The maximum number of messages: 1..=100.
     #[n(0)]
     pub max: u32,
-    /// Until they are visible again; `None` is the queue's own with no session, and the session's life with one.
+    /// The visibility timeout. `None` means the queue's default without a session, and no timeout with a session.
     #[n(1)]
     pub visibility: Option<Millis>,
-    /// Messages are visible again when the session ends.
+    /// Whether the messages are requeued when the session ends.
     #[n(2)]
     pub bound: bool,
-    /// Delivered messages are gone: at most once.
+    /// Whether the messages are deleted on delivery.
     #[n(3)]
     pub at_most_once: bool,
-    /// The node through which it waits; told from level 3 on.
+    /// The node through which the receiver waits. Set from feature level 3.
     #[n(4)]
     pub node: Option<u64>,
 }
 
-/// What a receiver in line was assigned.
+/// The messages assigned to a waiting receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Parcel {
     #[n(0)]
     pub waiter: Waiter,
     #[n(1)]
     pub messages: Vec<MessageId>,
-    /// Collected until then, or given back; a timer stands there.
+    /// The messages are requeued unless they are collected by this time, for which a timer is set.
     #[n(2)]
     pub until: Timestamp,
 }
 
-/// Who stands for a group: the message that is ready, or none: one is in flight or about to be tried again.
+/// The head of a message group: the position of its ready message, or `None` if one is in flight or awaits a retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Occupant {
     #[n(0)]
@@ -217,22 +220,22 @@ pub(super) struct Occupant {
 }
 
 impl Head {
-    /// Messages in all.
+    /// Returns the total number of messages.
     pub fn length(&self) -> u64 {
         self.ready + self.blocked + self.delayed + self.in_flight + self.held
     }
 
-    /// Whether there is something to show of a queue, configured or not.
+    /// Returns whether the queue has anything to report, apart from a configuration.
     pub fn is_shown(&self) -> bool {
         !self.is_idle() || self.dropped.is_some()
     }
 
-    /// Neither messages nor receivers.
+    /// Returns whether the queue has neither messages nor waiting receivers.
     pub fn is_idle(&self) -> bool {
         self.length() == 0 && self.waiting == 0
     }
 
-    /// The number of the next generation that begins.
+    /// Returns the number of the next generation.
     pub fn next_generation(&self, epoch: Epoch) -> u64 {
         self.generation.max(epoch.start().0) + 1
     }

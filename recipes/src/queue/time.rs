@@ -1,4 +1,4 @@
-//! What a queue waits for: the end of a delay, of a visibility, of a ttl, of a window, of the retention.
+//! The timers of a queue: delays, visibility timeouts, TTLs, deduplication windows, retention and deferred work.
 
 use coracle_store::{Millis, Timestamp, Txn};
 
@@ -19,10 +19,10 @@ const SWEEP: u8 = b'z';
 const PARCEL: u8 = b'p';
 const TURN: u8 = b't';
 const CLEARING: u8 = b'c';
-/// Does nothing but `finish`, which lets an idle queue go.
+/// This timer only causes a call of `finish`, which deletes the record of an idle queue.
 const FORGETTING: u8 = b'g';
 
-/// A timer has run out. It may be stale: what it speaks of is looked at again.
+/// Handles a timer. It may be stale, so each handler checks the current state first.
 pub(super) fn due(txn: &mut Txn<'_>, what: &[u8]) {
     let Some((name, rest)) = names::split(what) else { return };
     let Some((kind, rest)) = rest.split_first() else { return };
@@ -46,7 +46,7 @@ pub(super) fn due(txn: &mut Txn<'_>, what: &[u8]) {
     desk.finish();
 }
 
-/// Nobody settled it in time.
+/// Fails a delivery whose visibility timeout has passed.
 fn time_out(desk: &mut Desk<'_, '_>, id: MessageId) {
     let Some(flight) = desk.flight(id) else { return };
     if flight.until.is_none_or(|until| until > desk.txn.now()) {
@@ -62,7 +62,7 @@ fn time_out(desk: &mut Desk<'_, '_>, id: MessageId) {
     }
 }
 
-/// Whoever was assigned it has not come for it: its node is down, or cut off.
+/// Requeues an assignment that was not collected in time, which means that the receiver's node is down or partitioned.
 fn uncollected(desk: &mut Desk<'_, '_>, ticket: &[u8]) {
     let Some(ticket) = Ticket::from_bytes(ticket) else { return };
     let key = desk.keys.parcel(ticket);
@@ -76,7 +76,7 @@ fn uncollected(desk: &mut Desk<'_, '_>, ticket: &[u8]) {
     }
 }
 
-/// Its ttl is over. What is in flight may still be settled; it does not come back.
+/// Drops a message whose TTL has ended. One that is in flight can still be settled, but is not requeued.
 fn expire(desk: &mut Desk<'_, '_>, id: MessageId) {
     let Some(record) = desk.record(id) else { return };
     let body: Body<'_> = decoded(&record.value);
@@ -85,7 +85,7 @@ fn expire(desk: &mut Desk<'_, '_>, id: MessageId) {
     }
 }
 
-/// Messages past the retention go, in whatever state, the oldest first.
+/// Drops the messages that are past the retention, in any state, oldest first.
 fn drop_old(desk: &mut Desk<'_, '_>) {
     if desk.head.retention.is_none_or(|at| at > desk.txn.now()) {
         return;
@@ -105,7 +105,7 @@ fn drop_old(desk: &mut Desk<'_, '_>) {
         };
         desk.drop_counted(id);
     }
-    // There may be more: in the next entry.
+    // There may be more. Continue in the next entry.
     desk.watch_retention(desk.txn.now().after(Millis(1)));
 }
 
@@ -169,7 +169,7 @@ pub(super) fn set_turn(txn: &mut Txn<'_>, keys: &Keys, at: Timestamp) {
     timer::set_of(txn, at, keys.prefix(), TURN, &[]);
 }
 
-/// Soon; 0 is the first life.
+/// Schedules the next cleanup batch of an incarnation. The first incarnation is encoded as 0.
 pub(super) fn set_clearing(txn: &mut Txn<'_>, keys: &Keys, life: Option<u64>) {
     let at = txn.now().after(Millis(1));
     timer::set_of(txn, at, keys.prefix(), CLEARING, &life.unwrap_or(0).to_be_bytes());

@@ -1,4 +1,4 @@
-//! Whose turn it is: released generations are drained one after the other, each with its finalizer.
+//! Drains the released generations of a barrier queue one after another, each followed by its finalizer.
 
 use coracle_store::{ContentType, Value};
 
@@ -9,11 +9,11 @@ use super::generation::ASIDE;
 use super::keys::Keys;
 use super::state::{Arrival, Role, Tally};
 
-/// Generations without items that one entry passes over.
+/// Maximum number of empty generations that one entry skips.
 const ENDED: usize = 256;
 
 impl Desk<'_, '_> {
-    /// Deliver the next generation that is released, past those that are done or broken.
+    /// Starts to deliver the next released generation, skipping those that are done or broken.
     pub fn begin(&mut self) {
         let mut ended = 0;
         while self.head.front < self.head.filling {
@@ -26,7 +26,7 @@ impl Desk<'_, '_> {
                 if generation.live > 0 {
                     return self.hand_out(slot, &generation);
                 }
-                // All of it was deleted before its turn.
+                // All of its items were deleted before it reached the front.
                 self.keep_generation(slot, &generation);
                 if self.finalize(slot, generation) {
                     return;
@@ -34,7 +34,7 @@ impl Desk<'_, '_> {
                 self.close(slot);
                 ended += 1;
                 if ended == ENDED && !self.is_former() {
-                    // The front is one that is gone: the next entry goes on behind it.
+                    // `front` now points to a deleted generation. The next entry continues after it.
                     return self.go_on();
                 }
             }
@@ -42,7 +42,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Go on where [`Self::begin`] had done enough for one entry.
+    /// Continues where [`Self::drain_next`] stopped because of the limit for one entry.
     pub fn begin_again(&mut self) {
         let slot = self.head.front;
         if slot < self.head.filling && self.known_generation(slot).is_none() {
@@ -50,14 +50,14 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// The first slot behind this one of which something is left, at most the one that fills.
+    /// Returns the first slot after `slot` that still has a generation, or else the filling slot.
     fn next_slot(&self, slot: u64) -> u64 {
         let (from, end) = (self.keys.generation(slot), self.keys.generation(self.head.filling));
         let next = self.txn.view().span(&from, Some(&end)).next();
         next.and_then(|(key, _)| Keys::slot_of(key)).unwrap_or(self.head.filling)
     }
 
-    /// Its turn has come.
+    /// Makes a generation available to receivers when it reaches the front.
     fn hand_out(&mut self, slot: u64, generation: &Generation) {
         match self.barrier().delivery {
             HandOut::Work => {
@@ -69,7 +69,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Add a message of the queue itself.
+    /// Adds a batch or finalizer message to `slot`, for the generation in the slot `of`.
     fn follow(&mut self, slot: u64, of: u64, role: Role, generation: &Generation) {
         let said = self.txn.get(&self.keys.finalizer()).map(|record| decoded::<Finalizer>(&record.value));
         let (headers, json) = counts(generation);
@@ -90,7 +90,7 @@ impl Desk<'_, '_> {
         self.make_ready(id, &body, &Tally::default());
     }
 
-    /// Every item is settled.
+    /// Finalizes or finishes a generation whose items are all settled.
     pub fn complete(&mut self, slot: u64, generation: Generation) {
         self.keep_generation(slot, &generation);
         if !self.finalize(slot, generation) {
@@ -98,7 +98,7 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Send what follows the last item; false if nothing does.
+    /// Sends the generation's finalizer. Returns false if there is none to send.
     pub fn finalize(&mut self, slot: u64, mut generation: Generation) -> bool {
         if generation.finalizing || self.txn.get(&self.keys.finalizer()).is_none() {
             return false;
@@ -113,7 +113,7 @@ impl Desk<'_, '_> {
         true
     }
 
-    /// The generation is over: the next, if it is released already.
+    /// Closes a finished generation, and starts the next one if that is already released.
     pub fn done(&mut self, slot: u64) {
         self.close(slot);
         if slot == self.head.front && self.head.front < self.head.filling {
@@ -122,10 +122,10 @@ impl Desk<'_, '_> {
         }
     }
 
-    /// Forget a generation that is over.
+    /// Deletes a finished generation.
     fn close(&mut self, slot: u64) {
         match self.known_generation(slot) {
-            // Its items are still swept out.
+            // Keep the record while its items are still being swept.
             Some(mut generation) if generation.live > 0 => {
                 generation.finalizing = false;
                 self.keep_generation(slot, &generation);
@@ -140,13 +140,13 @@ impl Desk<'_, '_> {
         self.fill_holes(slot);
     }
 
-    /// Count the generations in line, from one on before which there was none.
+    /// Counts a newly released generation. Counting starts with a generation that has no other ahead of it.
     pub fn join_line(&mut self, slot: u64) {
         let before = if self.head.front == slot { Some(0) } else { self.head.in_line };
         self.head.in_line = before.filter(|_| !self.is_former()).map(|count| count + 1);
     }
 
-    /// A generation is over, or swept out.
+    /// Stops counting a released generation that is finished or being swept.
     pub fn leave_line(&mut self, generation: &Generation) {
         if generation.stage == Stage::Released {
             self.head.in_line = self.head.in_line.map(|count| count.saturating_sub(1));

@@ -1,4 +1,4 @@
-//! What a semaphore is asked, and what it answers.
+//! The operations, outcomes and rejections of semaphores.
 
 use coracle_store::command::Attach;
 use coracle_store::{Revision, SessionId};
@@ -10,31 +10,31 @@ use crate::line;
 pub enum Operation {
     #[n(0)]
     Acquire(#[n(0)] Acquire),
-    /// Give back the permits, or leave the line. Not holding is a refusal.
+    /// Releases the permits or leaves the wait queue. Rejected if the session has no claim.
     #[n(1)]
     Release(#[n(0)] Claim),
-    /// Leave the line if still waiting; nothing if already holding or gone.
+    /// Leaves the wait queue if the session is still waiting, and does nothing otherwise.
     #[n(2)]
     Withdraw(#[n(0)] Claim),
-    /// Hand the permits to another living session: new token, ahead of the line.
+    /// Transfers the permits to another live session, ahead of all waiters and with a new token.
     #[n(3)]
     Transfer(#[n(0)] Claim, #[n(1)] SessionId),
-    /// Operator: end every hold, and forget the limit once nobody holds or waits. The line moves up.
+    /// Ends every hold and grants the next waiters. The limit is deleted once no claims remain. For operators.
     #[n(4)]
     Break(#[n(0)] Box<str>, #[n(1)] Box<str>),
-    /// Set the limit, for good.
+    /// Sets the limit permanently.
     #[n(5)]
     Configure(#[n(0)] Box<str>, #[n(1)] u64),
 }
 
-/// One session's claim on permits.
+/// Identifies one session's claim on permits.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Claim {
     #[n(0)]
     pub semaphore: Box<str>,
     #[n(1)]
     pub session: SessionId,
-    /// If given, the token must be the current one of that session's hold.
+    /// If set, this must be the fencing token of the session's current hold.
     #[n(2)]
     pub token: Option<Revision>,
 }
@@ -44,10 +44,10 @@ pub struct Acquire {
     /// 1..=512 bytes of UTF-8.
     #[n(0)]
     pub semaphore: Box<str>,
-    /// 1 to the limit.
+    /// The number of permits to acquire, from 1 to the limit.
     #[n(1)]
     pub permits: u64,
-    /// Makes the semaphore if there is none; must be its limit if there is one.
+    /// Creates the semaphore with this limit if it does not exist. Otherwise this must equal its limit.
     #[n(2)]
     pub limit: Option<u64>,
     /// `Session` or `Private`.
@@ -57,7 +57,7 @@ pub struct Acquire {
     pub owner: Box<str>,
     #[n(5)]
     pub meta: Box<str>,
-    /// Join the line if they are not free.
+    /// Whether to join the wait queue if the permits are not available.
     #[n(6)]
     pub wait: bool,
 }
@@ -68,57 +68,58 @@ pub enum Outcome {
     Held(#[n(0)] Hold),
     #[n(1)]
     Waiting(#[n(0)] Place),
-    /// Who held until now, and who holds because of that.
+    /// The holds that ended, and those granted as a result.
     #[n(2)]
     Freed(#[n(0)] Vec<Hold>, #[n(1)] Vec<Hold>),
-    /// The limit, true if there was none before, and who holds because of it.
+    /// The limit, whether the semaphore had none before, and the holds granted as a result.
     #[n(3)]
     Configured(#[n(0)] u64, #[n(1)] bool, #[n(2)] Vec<Hold>),
-    /// Broken, and more than are named: the first of those who held, and who holds now because of that.
+    /// A break ended more holds than a reply lists. Contains the first of them, and the holds granted as a result.
     #[n(4)]
     BrokenMany(#[n(0)] Vec<Hold>, #[n(1)] Vec<Hold>),
 }
 
-/// Permits of one session.
+/// The permits that one session holds.
 pub type Hold = line::Hold<Permits>;
 pub type Place = line::Place<Permits>;
 pub type Turn = crate::Turn<Hold, Place>;
 
-/// How many.
+/// A number of permits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Permits(#[n(0)] pub u64);
 
-/// How many there are.
+/// The total number of permits of a semaphore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Limit {
     #[n(0)]
     pub limit: u64,
-    /// Set by itself, and so not forgotten when nobody holds or waits.
+    /// Whether the limit was configured explicitly, and is therefore kept when there are no claims.
     #[n(1)]
     pub stays: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Refusal {
-    /// Not enough are free, and the caller did not want to wait: holders (at most 16), free permits, number waiting.
+    /// Too few permits are free and the caller did not ask to wait. Contains up to 16 blockers, the number of free
+    /// permits and the number of waiters.
     #[n(0)]
     Exhausted(#[n(0)] Vec<Hold>, #[n(1)] u64, #[n(2)] u64),
-    /// The session (with that token) holds none.
+    /// The session holds no permits, or not with that token.
     #[n(1)]
     NotHolder,
-    /// `If-Held`: the token is not a current one; the newest current token, if anybody holds.
+    /// `If-Held` failed because the token is not current. Contains the newest current token, if there is a holder.
     #[n(2)]
     FenceStale(#[n(0)] Option<Revision>),
-    /// The limit is another, or less than the permits asked for.
+    /// The semaphore's limit, which differs from the one given or is less than the requested permits.
     #[n(3)]
     LimitMismatch(#[n(0)] u64),
-    /// The session has a claim on another number of permits.
+    /// The session already has a claim on a different number of permits.
     #[n(4)]
     OtherClaim(#[n(0)] u64),
     #[n(5)]
     TooManyWaiters(#[n(0)] u64),
-    /// There is none, and no limit to make it with.
+    /// The semaphore does not exist, and the request has no limit with which to create it.
     #[n(6)]
     NotFound,
 }

@@ -1,4 +1,4 @@
-//! What can happen to an instance: registered, renewed, drained, reported, lost, removed.
+//! The lifecycle of a service instance: it is registered, renewed, drained, reported, lost and removed.
 
 use coracle_store::command::Attach;
 use coracle_store::limits::{META_BYTES, NAME_BYTES};
@@ -12,7 +12,7 @@ use super::{
     Settings, Status,
 };
 
-/// Bytes of an address.
+/// Maximum length of an address, in bytes.
 const ADDRESS_BYTES: usize = 255;
 
 pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreRefusal> {
@@ -101,7 +101,7 @@ fn remove(txn: &mut Txn<'_>, rows: &Rows, named: &Named, was: Instance) -> Resul
     Ok(Outcome::Deregistered(was.into()))
 }
 
-/// A second drain can only bring the end nearer.
+/// Starts to drain an instance. Draining it again can only move the deadline earlier.
 pub fn drain(txn: &mut Txn<'_>, named: &Named, deadline: Millis) -> Result<Outcome, StoreRefusal> {
     check(named)?;
     span("deadline", deadline)?;
@@ -120,8 +120,9 @@ pub fn drain(txn: &mut Txn<'_>, named: &Named, deadline: Millis) -> Result<Outco
     Ok(Outcome::Changed(instance.into()))
 }
 
-/// An error is forgotten after a good word, or when it is as old as an ejection is long. At most half of those that are up
-/// are ejected at a time: false witness cannot take a service down.
+/// Records a caller's report, and ejects the instance after too many errors. Errors are forgotten after a success, or
+/// once the last one is older than `eject_for`. At most half of the instances that are up are ejected at a time, so
+/// false reports cannot take a service down.
 pub fn report(txn: &mut Txn<'_>, named: &Named, well: bool) -> Result<Outcome, StoreRefusal> {
     check(named)?;
     let rows = Rows::new(&named.service);
@@ -141,7 +142,7 @@ pub fn report(txn: &mut Txn<'_>, named: &Named, well: bool) -> Result<Outcome, S
         if before == 0 {
             txn.make_room(coracle_store::limits::KEY_OVERHEAD + named.service.len() + named.id.len())?;
         }
-        // One that may not go now goes with the next error, once it may.
+        // An instance that cannot be ejected now is ejected by the next error, once that is allowed.
         let strikes = Strikes { count: count.min(settings.eject_errors), last: now };
         rows.set_strikes(txn, &named.id, Some(strikes));
         return Ok(Outcome::Changed(was.into()));
@@ -182,8 +183,8 @@ pub fn reset(txn: &mut Txn<'_>, service: &str) -> Result<Outcome, StoreRefusal> 
     Ok(Outcome::Configured(false))
 }
 
-/// The session behind an instance ended. If its owner closed it, that is a farewell; if it ran out, the instance is
-/// critical from now on, and goes later.
+/// Handles the end of an instance's session. If the session was closed, the instance is removed. If it expired, the
+/// instance becomes critical and is removed after `deregister_after`.
 pub fn lost(txn: &mut Txn<'_>, service: &str, id: &str, cause: Cause) {
     let rows = Rows::new(service);
     let Some(was) = rows.instance(txn.view(), id) else { return };
@@ -201,7 +202,7 @@ pub fn lost(txn: &mut Txn<'_>, service: &str, id: &str, cause: Cause) {
     rows.write(txn, id, Some(&was), Some(&instance), cause);
 }
 
-/// A timer rang; whether it still means anything is in the instance.
+/// Handles an instance's timer. The instance's record shows whether the timer is still relevant.
 pub fn due(txn: &mut Txn<'_>, timer: &[u8]) {
     let Some((service, id, due)) = rows::timed(timer) else { return };
     let rows = Rows::new(&service);
@@ -221,7 +222,7 @@ pub fn due(txn: &mut Txn<'_>, timer: &[u8]) {
     }
 }
 
-/// The instance, if it is of the generation that is meant.
+/// Returns the instance. Rejects the operation if it does not exist or is not of the requested generation.
 fn find(txn: &Txn<'_>, rows: &Rows, named: &Named) -> Result<Instance, StoreRefusal> {
     let instance = rows.instance(txn.view(), &named.id).ok_or(Refusal::NotFound)?;
     match named.generation {
@@ -232,7 +233,7 @@ fn find(txn: &Txn<'_>, rows: &Rows, named: &Named) -> Result<Instance, StoreRefu
     }
 }
 
-/// Two registrations of one entry could not be told apart by their generations.
+/// Rejects a change to an instance that this same entry registered: two registrations would share a generation.
 fn once(txn: &Txn<'_>, rows: &Rows, named: &Named, was: &Instance) -> Result<(), StoreRefusal> {
     if was.generation == txn.revision() {
         return Err(StoreRefusal::DuplicateKey(rows.instance_key(&named.id)));
@@ -240,7 +241,7 @@ fn once(txn: &Txn<'_>, rows: &Rows, named: &Named, was: &Instance) -> Result<(),
     Ok(())
 }
 
-/// Follow a change of what decides over being up.
+/// Updates `up_since` after a change that may affect whether the instance is up.
 fn settle(instance: &mut Instance, now: Timestamp) {
     instance.up_since = if instance.is_up() { instance.up_since.or(Some(now)) } else { None };
 }
@@ -264,7 +265,7 @@ fn check_description(description: &mut Description) -> Result<(), StoreRefusal> 
     }
     tags.sort_unstable();
     tags.dedup();
-    // One bound for all that is free to grow.
+    // A single limit covers all fields of variable size.
     let size = tags.iter().map(|tag| tag.len() + 1).sum::<usize>()
         + ports.keys().map(|name| name.len() + 3).sum::<usize>()
         + meta.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
@@ -272,7 +273,7 @@ fn check_description(description: &mut Description) -> Result<(), StoreRefusal> 
 }
 
 impl Status {
-    /// All of them, with their words.
+    /// All statuses with their names in the API.
     pub const WORDS: [(&str, Self); 6] = [
         ("starting", Self::Starting),
         ("passing", Self::Passing),

@@ -1,9 +1,9 @@
-//! Shares in proportion to weights: prefix sums that are kept, read and searched in logarithmic time (a Fenwick tree).
+//! A Fenwick tree of weights for weighted picks. It updates, reads and searches prefix sums in logarithmic time.
 
-/// Weights by place.
+/// A list of weights, stored as partial sums.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Shares {
-    /// Entry `n` (from 1) sums the weights of the `n & -n` places up to and including place `n - 1`.
+    /// Entry `n` (starting at 1) is the sum of the `n & -n` weights up to and including index `n - 1`.
     sums: Vec<u64>,
 }
 
@@ -12,7 +12,7 @@ impl Shares {
         self.before(self.sums.len())
     }
 
-    /// Sum of the weights of the places before this one.
+    /// Returns the sum of the weights before this index.
     fn before(&self, place: usize) -> u64 {
         let (mut rest, mut sum) = (place, 0);
         while rest > 0 {
@@ -29,7 +29,7 @@ impl Shares {
         self.sums.push(below + weight);
     }
 
-    /// Forget the last place.
+    /// Removes the last weight.
     pub fn pop(&mut self) {
         self.sums.pop();
     }
@@ -42,7 +42,7 @@ impl Shares {
         }
     }
 
-    /// The place that `point` falls on, if the weights are laid end to end; `point` must be below the total.
+    /// Returns the index that `point` falls on when the weights are laid end to end. `point` must be below the total.
     pub fn at(&self, mut point: u64) -> usize {
         let mut place = 0;
         let mut step = self.sums.len().checked_next_power_of_two().unwrap_or(0);

@@ -1,10 +1,10 @@
-//! Which instances a reader wants to see.
+//! Filters the instances of a service by their attributes and health.
 
 use std::collections::BTreeMap;
 
 use super::{Instance, Status};
 
-/// All of what is given has to be so.
+/// Criteria for instances. An instance must match all that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Filter {
     pub tags: Vec<Box<str>>,
@@ -12,12 +12,12 @@ pub struct Filter {
     pub zone: Option<Box<str>>,
     pub version: Option<Box<str>>,
     pub status: Option<Status>,
-    /// Up and not ejected.
+    /// Whether the instance must be up and not ejected.
     pub healthy: bool,
 }
 
 impl Filter {
-    /// Whether anything is asked for.
+    /// Returns whether no criterion is set.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

@@ -1,4 +1,4 @@
-//! Candidates side by side, so that each strategy finds its next one without looking at the others.
+//! An indexed set of candidates, in which every strategy can pick one without scanning the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use super::fair::Shares;
 use super::pool::Candidate;
 use super::ring::Ring;
 
-/// Candidates that may be picked. Weight 0 gets nothing, so it is not here.
+/// The candidates that can be picked. Instances with weight 0 get no traffic and are left out.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     members: Vec<Arc<Candidate>>,
     places: BTreeMap<Box<str>, usize>,
     shares: Shares,
-    /// Made when first asked for.
+    /// Built on first use.
     ring: Option<Ring>,
 }
 
@@ -64,7 +64,7 @@ impl Group {
         }
     }
 
-    /// The last one takes the place of the one that goes.
+    /// Removes a candidate. The last candidate moves into its index.
     pub fn remove(&mut self, id: &str) {
         let Some(place) = self.places.remove(id) else { return };
         let gone = self.members.swap_remove(place);

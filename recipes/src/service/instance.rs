@@ -1,11 +1,11 @@
-//! One instance: what it said of itself, and what became of it.
+//! The record of a service instance: what it reported about itself, and its current state.
 
 use std::collections::BTreeMap;
 
 use coracle_store::{Millis, Revision, SessionId, Timestamp};
 use minicbor::{Decode, Encode};
 
-/// How an instance does, by its own account or by what happened to it.
+/// The health of an instance, either as it reported or as derived from its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Status {
@@ -14,15 +14,15 @@ pub enum Status {
     Starting,
     #[n(1)]
     Passing,
-    /// Works, but wants to be looked at.
+    /// Working, but needs attention.
     #[n(2)]
     Warning,
     #[n(3)]
     Critical,
-    /// On its way out.
+    /// Being taken out of service.
     #[n(4)]
     Draining,
-    /// Taken out by its operator.
+    /// Taken out of service by its operator.
     #[n(5)]
     Maintenance,
 }
@@ -30,40 +30,40 @@ pub enum Status {
 /// What keeps an instance alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum Liveness {
-    /// It stays until it is deregistered.
+    /// The instance stays until it is deregistered.
     #[n(0)]
     Permanent,
-    /// A session of its owner.
+    /// A session that its owner created.
     #[n(1)]
     Session(#[n(0)] SessionId),
-    /// A private session, opened with its registration.
+    /// A private session with this TTL, created by the registration.
     #[n(2)]
     Ttl(#[n(0)] SessionId, #[n(1)] Millis),
 }
 
-/// What an instance says of itself when it registers.
+/// The attributes that an instance provides when it registers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Description {
     /// Host name or IP address; 1..=255 bytes.
     #[n(0)]
     pub address: Box<str>,
-    /// 1..=65535; 0 if it has none.
+    /// 1..=65535, or 0 if the instance has no port.
     #[n(1)]
     pub port: u16,
-    /// Further ports by name.
+    /// Additional ports by name.
     #[n(2)]
     pub ports: BTreeMap<Box<str>, u16>,
-    /// `http`, `grpc`, …; may be empty, as the next two.
+    /// For example, `http` or `grpc`. May be empty, as may `version` and `zone`.
     #[n(3)]
     pub scheme: Box<str>,
     #[n(4)]
     pub version: Box<str>,
     #[n(5)]
     pub zone: Box<str>,
-    /// Share of the traffic, 0..=1000; 0 gets none.
+    /// The instance's relative share of the traffic: 0..=1000. With 0 it gets none.
     #[n(6)]
     pub weight: u16,
-    /// Sorted, each once.
+    /// Sorted and without duplicates.
     #[n(7)]
     pub tags: Vec<Box<str>>,
     #[n(8)]
@@ -72,41 +72,41 @@ pub struct Description {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Instance {
-    /// Revision of its registration.
+    /// The revision of the registration.
     #[n(0)]
     pub generation: Revision,
     #[n(1)]
     pub description: Description,
-    /// As it told last.
+    /// The status that the instance last reported.
     #[n(2)]
     pub told: Status,
-    /// As it told last, in thousandths.
+    /// The load that the instance last reported, in thousandths.
     #[n(3)]
     pub load: Option<u16>,
     #[n(4)]
     pub liveness: Liveness,
-    /// Log time of the first registration since it was last gone.
+    /// The log time of the first registration since the instance was last removed.
     #[n(5)]
     pub registered: Timestamp,
-    /// Since when it could be called, whether ejected or not.
+    /// Since when the instance has been up, whether or not it is ejected.
     #[n(6)]
     pub up_since: Option<Timestamp>,
-    /// When it began to drain.
+    /// When the instance started to drain.
     #[n(7)]
     pub drain: Option<Timestamp>,
-    /// When its liveness ended.
+    /// When the instance's session ended.
     #[n(8)]
     pub lost: Option<Timestamp>,
-    /// Until when it is ejected.
+    /// When the instance's ejection ends.
     #[n(9)]
     pub ejected: Option<Timestamp>,
-    /// When it will be removed: because it drains, or because it is lost.
+    /// When the instance will be removed, because it is draining or lost.
     #[n(10)]
     pub leaves: Option<Timestamp>,
 }
 
 impl Instance {
-    /// How it does, everything considered.
+    /// Returns the effective status, which takes a lost session and draining into account.
     #[must_use]
     pub fn status(&self) -> Status {
         if self.lost.is_some() {
@@ -118,25 +118,25 @@ impl Instance {
         }
     }
 
-    /// Whether it could be called.
+    /// Returns whether the instance can be called: it is passing or has a warning.
     #[must_use]
     pub fn is_up(&self) -> bool {
         matches!(self.status(), Status::Passing | Status::Warning)
     }
 
-    /// Whether it should be called: up and not ejected.
+    /// Returns whether the instance should be called: it is up and not ejected.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.is_up() && self.ejected.is_none()
     }
 
-    /// Whether it counts among those that ought to be up: nobody has taken it out on purpose.
+    /// Returns whether the instance is expected to be up: it is neither draining nor in maintenance.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         !matches!(self.status(), Status::Draining | Status::Maintenance)
     }
 
-    /// The session that keeps it alive, or did.
+    /// Returns the session that keeps the instance alive, or that did until it ended.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         match self.liveness {

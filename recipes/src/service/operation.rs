@@ -1,4 +1,4 @@
-//! What a service is asked, and what it answers.
+//! The operations, outcomes and rejections of services.
 
 use coracle_store::command::Attach;
 use coracle_store::{Millis, Revision, SessionId};
@@ -9,28 +9,28 @@ use super::{Description, Instance, Status};
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[allow(clippy::large_enum_variant, reason = "one at a time, decoded and moved once")]
 pub enum Operation {
-    /// Create or replace an instance; its generation rises.
+    /// Creates or replaces an instance, with a new generation.
     #[n(0)]
     Register(#[n(0)] Box<Register>),
-    /// What an instance says of itself while it lives. (That it lives is not logged: that is its session's renewal.)
+    /// Updates an instance's status, weight or load. Keep-alives are not logged, because they are session renewals.
     #[n(1)]
     Renew(#[n(0)] Named, #[n(1)] News),
     #[n(2)]
     Deregister(#[n(0)] Named),
-    /// Pick it no more, remove it when the time is over.
+    /// Stops picking the instance, and removes it after this time.
     #[n(3)]
     Drain(#[n(0)] Named, #[n(1)] Millis),
-    /// A caller's experience with it: true if all was well.
+    /// Reports the result of a call to the instance: true for a success.
     #[n(4)]
     Report(#[n(0)] Named, #[n(1)] bool),
     #[n(5)]
     Configure(#[n(0)] Box<str>, #[n(1)] Settings),
-    /// Back to the default settings.
+    /// Restores the default settings.
     #[n(6)]
     Reset(#[n(0)] Box<str>),
 }
 
-/// One instance of one service.
+/// Identifies one instance of one service.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Named {
     #[n(0)]
@@ -38,26 +38,26 @@ pub struct Named {
     /// 1..=512 bytes of UTF-8.
     #[n(1)]
     pub id: Box<str>,
-    /// If given, the instance must still be of this generation.
+    /// If set, the instance must still be of this generation.
     #[n(2)]
     pub generation: Option<Revision>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Register {
-    /// With a generation: replace only that one.
+    /// The instance. If a generation is set, only that generation is replaced.
     #[n(0)]
     pub named: Named,
     #[n(1)]
     pub description: Description,
     #[n(2)]
     pub status: Status,
-    /// `None` makes it permanent, `Keep` leaves its liveness as it is (permanent if it is new).
+    /// `None` makes the instance permanent. `Keep` leaves its liveness unchanged, or makes a new instance permanent.
     #[n(3)]
     pub attach: Attach,
 }
 
-/// What a renewal may change; `None` leaves it as it is.
+/// The fields that a renewal can change. `None` leaves a field unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct News {
     #[n(0)]
@@ -70,38 +70,39 @@ pub struct News {
     pub load: Option<u16>,
 }
 
-/// How a service is run.
+/// The settings of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Settings {
-    /// In thousandths: if a smaller part of the instances is well, all are returned. 0 is never.
+    /// The protection threshold, in thousandths. If a smaller fraction of the instances is healthy, all are returned. 0
+    /// disables it.
     #[n(0)]
     pub protect: u16,
-    /// How long an instance that lost its liveness is shown as critical before it goes.
+    /// How long an instance whose session expired is shown as critical before it is removed.
     #[n(1)]
     pub deregister_after: Millis,
-    /// A new instance gets its full share after this long. 0 is at once.
+    /// How long it takes until a new instance gets its full share of the traffic. 0 disables slow start.
     #[n(2)]
     pub slow_start: Millis,
-    /// So many errors in a row eject an instance. 0 is never.
+    /// The number of consecutive errors that eject an instance. 0 disables ejection.
     #[n(3)]
     pub eject_errors: u16,
-    /// For how long it is ejected, and for how long an error is remembered.
+    /// How long an ejection lasts, and how long an error is remembered.
     #[n(4)]
     pub eject_for: Millis,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// As it is now, and whether it is new.
+    /// The registered instance, and whether it is new.
     #[n(0)]
     Registered(#[n(0)] Box<Instance>, #[n(1)] bool),
-    /// Renewed, draining or reported: as it is now.
+    /// The instance after a renewal, drain or report.
     #[n(1)]
     Changed(#[n(0)] Box<Instance>),
-    /// Gone: as it was.
+    /// The instance as it was before it was removed.
     #[n(2)]
     Deregistered(#[n(0)] Box<Instance>),
-    /// Whether there were none before.
+    /// Whether the service had no settings before.
     #[n(3)]
     Configured(#[n(0)] bool),
 }
@@ -111,10 +112,10 @@ pub enum Refusal {
     /// No such instance.
     #[n(0)]
     NotFound,
-    /// Registered anew since: its generation now.
+    /// The instance has been registered again since. Contains its current generation.
     #[n(1)]
     Replaced(#[n(0)] Revision),
-    /// Its session has ended; only a registration with a new liveness brings it back.
+    /// The instance's session has ended. Only a registration with a new liveness restores it.
     #[n(2)]
     Lost(#[n(0)] SessionId),
     #[n(3)]

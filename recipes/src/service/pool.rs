@@ -1,9 +1,9 @@
-//! Whom to call next: the instances of a service, laid out for choosing.
+//! Load balancing: indexes the instances of a service and picks which ones to call.
 //!
-//! A pool follows its service change by change ([`Pool::put`], [`Pool::remove`]) and answers a [`Wish`] from it. All that
-//! is not in the instances comes in as data: the cursor, a random number, the time. So the same pool, wish and draw pick
-//! the same instances. No strategy looks at all instances; only where many of them are excluded or just starting does a
-//! pick fall back to going round.
+//! A pool is updated incrementally ([`Pool::put`], [`Pool::remove`]) and answers [`PickRequest`]s. The cursor, a random
+//! number and the time are passed in as a [`PickContext`], so the same pool, request and context always pick the same
+//! instances. No strategy scans all instances. A pick falls back to a linear scan only if many instances are excluded
+//! or in slow start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use super::group::Group;
 use super::ring::{GOLDEN, mix};
 use super::{Filter, Instance, Row, SCALE, Settings, instances, settings};
 
-/// Load of an instance that has not told any, in thousandths.
+/// The load assumed for an instance that has not reported one, in thousandths.
 const UNKNOWN_LOAD: u16 = 500;
-/// So many instances are laid out at once.
+/// Up to this many instances can be indexed during a pick without a noticeable delay.
 const FEW: usize = 100;
-/// Tries to find one that is not excluded and not held back, for each one wanted.
+/// The number of attempts, per requested instance, to find one that is neither excluded nor held back by slow start.
 const TRIES: usize = 16;
 
 /// An instance to call.
@@ -30,36 +30,36 @@ pub struct Candidate {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
-    /// Each in turn. The cursor is the caller's: it is no replicated state.
+    /// Each instance in turn. The caller keeps the cursor, which is not replicated.
     RoundRobin,
-    /// Any, all with the same chance.
+    /// Uniformly at random.
     Random,
-    /// In proportion to their weights, and evenly spread at that.
+    /// In proportion to the weights, and evenly interleaved.
     Weighted,
-    /// The less loaded of any two.
+    /// The less loaded of two random instances.
     Least,
-    /// The same for the same key.
+    /// The same instance for the same key.
     Sticky,
 }
 
-/// What the caller wants.
+/// The parameters of a pick.
 #[derive(Debug, Clone)]
 pub struct Wish {
     pub strategy: Strategy,
-    /// For sticky choice.
+    /// The key for [`Strategy::Sticky`].
     pub key: Box<str>,
-    /// From this zone if possible, else from any.
+    /// The preferred zone. Other zones are used if it has too few instances.
     pub zone: Option<Box<str>>,
-    /// So many different ones.
+    /// The number of distinct instances to pick.
     pub count: usize,
-    /// None of these.
+    /// The IDs of instances that must not be picked.
     pub exclude: BTreeSet<Box<str>>,
 }
 
-/// What differs from pick to pick.
+/// The inputs that vary from one pick to the next.
 #[derive(Debug, Clone, Copy)]
 pub struct Draw {
-    /// From [`Picked::cursor`] of the pick before.
+    /// The [`PickResult::cursor`] of the previous pick.
     pub cursor: u64,
     pub random: u64,
     pub now: Timestamp,
@@ -67,21 +67,21 @@ pub struct Draw {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Picked {
-    /// At most as many as wanted; none if there are none.
+    /// At most `count` instances. Empty if none is available.
     pub candidates: Vec<Arc<Candidate>>,
-    /// Too few are well: these are from all that ought to be.
+    /// Whether too few instances are healthy, so that unhealthy ones were eligible too.
     pub degraded: bool,
-    /// For the next pick.
+    /// The cursor for the next pick.
     pub cursor: u64,
 }
 
-/// Who may be picked.
+/// Which instances are eligible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reach {
     Healthy,
-    /// Those that are ejected, too: they are better than none.
+    /// Includes ejected instances, which are better than none.
     Up,
-    /// All that nobody has taken out on purpose.
+    /// All instances that are neither draining nor in maintenance.
     Wanted,
 }
 
@@ -91,12 +91,12 @@ pub struct Pool {
     settings: Settings,
     instances: BTreeMap<Box<str>, Arc<Candidate>>,
     healthy: Tier,
-    /// Candidates of a wider reach, while they are needed.
+    /// The candidates of a wider scope, kept only while they are needed.
     fallback: Option<(Reach, Tier)>,
     counts: Counts,
 }
 
-/// Instances of a pool, whatever their weights.
+/// The numbers of instances in a pool, regardless of their weights.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Counts {
     healthy: usize,
@@ -126,7 +126,7 @@ impl Counts {
     }
 }
 
-/// Candidates, all of them and by zone.
+/// The candidates of one scope, both as a whole and by zone.
 #[derive(Debug, Default)]
 struct Tier {
     all: Group,
@@ -155,13 +155,13 @@ impl Tier {
 }
 
 impl Pool {
-    /// The instances of a service that the filter admits; `filter.healthy` makes no difference.
+    /// Builds a pool from the service's instances that match the filter. `filter.healthy` is ignored.
     #[must_use]
     pub fn of(view: View<'_>, service: &str, filter: Filter) -> Self {
         Self::new(settings(view, service).unwrap_or_default(), instances(view, service, None), filter)
     }
 
-    /// The same from instances that were taken from a view before, so that nobody has to wait for the building.
+    /// Like [`Self::of`], from instances that were read earlier, so that building the pool does not block the store.
     pub fn new(settings: Settings, rows: impl IntoIterator<Item = Row>, filter: Filter) -> Self {
         let mut pool = Self {
             filter: Filter { healthy: false, ..filter },
@@ -178,7 +178,7 @@ impl Pool {
         pool
     }
 
-    /// Instances admitted by the filter.
+    /// Returns the number of instances that match the filter.
     #[must_use]
     pub fn len(&self) -> usize {
         self.instances.len()
@@ -189,14 +189,14 @@ impl Pool {
         self.instances.is_empty()
     }
 
-    /// Healthy instances that the filter admits, whatever their weights.
+    /// Returns the number of healthy instances that match the filter, regardless of their weights.
     #[must_use]
     pub fn healthy(&self) -> usize {
         self.counts.healthy
     }
 
-    /// Whether a pick finds everything in its place. Otherwise the first one lays out all instances anew, or all points of
-    /// their ring: of ten thousand that takes long.
+    /// Returns whether this pick needs no expensive indexing. Otherwise it first builds a fallback tier or a hash ring,
+    /// which is slow for ten thousand instances.
     #[must_use]
     pub fn is_laid_out(&self, wish: &Wish) -> bool {
         let reach = self.reach();
@@ -210,13 +210,13 @@ impl Pool {
         wish.strategy != Strategy::Sticky || groups.all(|group| group.has_ring() || group.len() <= FEW)
     }
 
-    /// The service has other settings.
+    /// Applies new service settings.
     pub fn configure(&mut self, settings: Settings) {
         self.settings = settings;
         self.fallback = None;
     }
 
-    /// An instance is new, or has changed.
+    /// Adds or updates an instance.
     pub fn put(&mut self, id: &str, instance: Instance) {
         if !self.filter.admits(&instance) {
             self.remove(id);
@@ -245,7 +245,7 @@ impl Pool {
         }
     }
 
-    /// An instance is gone.
+    /// Removes an instance.
     pub fn remove(&mut self, id: &str) {
         let Some(was) = self.instances.remove(id) else { return };
         self.counts.subtract(Counts::of(&was.instance));
@@ -255,7 +255,7 @@ impl Pool {
         }
     }
 
-    /// Choose.
+    /// Picks instances, from the preferred zone first.
     pub fn pick(&mut self, wish: &Wish, draw: Draw) -> Picked {
         let reach = self.reach();
         if reach != Reach::Healthy && self.fallback.as_ref().is_none_or(|(kind, _)| *kind != reach) {
@@ -301,7 +301,7 @@ impl Pool {
     }
 }
 
-/// Whether so few are well that all shall be returned.
+/// Returns whether the healthy fraction is below the protection threshold, so that all instances are returned.
 #[must_use]
 pub fn protects(settings: &Settings, healthy: usize, wanted: usize) -> bool {
     healthy.saturating_mul(SCALE.into()) < wanted.saturating_mul(settings.protect.into())
@@ -317,19 +317,19 @@ impl Reach {
     }
 }
 
-/// One pick under way.
+/// The state of one pick in progress.
 struct Choosing<'a> {
     wish: &'a Wish,
     draw: Draw,
     slow_start: u64,
-    /// How far the cursor goes: up to what was taken, so that what was passed over does not count as a turn.
+    /// How far the cursor advances: past the last instance taken, so that skipped instances do not count as a turn.
     used: u64,
     taken: BTreeSet<Box<str>>,
     candidates: Vec<Arc<Candidate>>,
 }
 
 impl Choosing<'_> {
-    /// Fill up from a group.
+    /// Picks from `group` until the request is satisfied or the group is exhausted.
     fn from(&mut self, group: &mut Group) {
         let missing = self.missing();
         if missing == 0 || group.is_empty() {
@@ -343,7 +343,7 @@ impl Choosing<'_> {
             return;
         }
         let mut held_back = Vec::new();
-        // All of a group that is no larger than what is wanted, in turn.
+        // If the group is no larger than the number still needed, skip sampling and take all of it below.
         let tries = if group.len() > missing { (TRIES * missing) as u64 } else { 0 };
         for number in 0..tries {
             if self.missing() == 0 {
@@ -360,7 +360,7 @@ impl Choosing<'_> {
             self.take(&candidate.clone());
             self.used = self.used.max(number + 1);
         }
-        // Better one that is just starting than none.
+        // An instance in slow start is better than none.
         for candidate in held_back {
             if self.missing() > 0 && !self.unusable(&candidate) {
                 self.take(&candidate);
@@ -381,21 +381,21 @@ impl Choosing<'_> {
         }
     }
 
-    /// The n-th place to look at.
+    /// Returns the index of the nth candidate to try.
     fn place(&self, group: &Group, n: u64) -> usize {
         let turn = self.draw.cursor.wrapping_add(n);
         let random = |part: u64| mix(self.draw.random.wrapping_add((2 * n + part).wrapping_mul(GOLDEN)));
         match self.wish.strategy {
             Strategy::RoundRobin => usize::try_from(turn % group.len() as u64).unwrap_or(0),
             Strategy::Random | Strategy::Sticky => self.scaled(random(0), group.len()),
-            // Multiples of the golden ratio fall evenly into every part of the whole, however few they are.
+            // Multiples of the golden ratio are spread evenly over the range, even if there are only a few.
             Strategy::Weighted => {
                 let point = u128::from(turn.wrapping_mul(GOLDEN)) * u128::from(group.shares().total());
                 group.shares().at(u64::try_from(point >> 64).unwrap_or(0))
             }
             Strategy::Least => {
                 let one = self.scaled(random(0), group.len());
-                // Another one, if there is one.
+                // Choose a different second candidate, if there is one.
                 let step = 1 + self.scaled(random(1), (group.len() - 1).max(1));
                 let two = (one + step) % group.len();
                 let load = |place: usize| {
@@ -407,7 +407,7 @@ impl Choosing<'_> {
         }
     }
 
-    #[allow(clippy::unused_self, reason = "reads as the others do")]
+    #[allow(clippy::unused_self, reason = "consistent with the other methods")]
     fn scaled(&self, random: u64, length: usize) -> usize {
         usize::try_from((u128::from(random) * length as u128) >> 64).unwrap_or(0)
     }
@@ -420,7 +420,7 @@ impl Choosing<'_> {
         self.wish.exclude.contains(&candidate.id) || self.taken.contains(&candidate.id)
     }
 
-    /// Slow start: at first a tenth of what comes its way, then more, after the whole time all of it.
+    /// Returns whether slow start skips this candidate. Its share grows from a tenth to all over the slow start period.
     fn holds_back(&self, candidate: &Candidate, n: u64) -> bool {
         let Some(since) = candidate.instance.up_since.filter(|_| self.slow_start > 0) else { return false };
         let age = self.draw.now.since(since).0.max(self.slow_start / 10);

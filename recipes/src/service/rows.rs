@@ -1,4 +1,4 @@
-//! A service as keys.
+//! The key layout of a service, and the writes that keep its counts and timers consistent with its instances.
 
 use std::sync::Arc;
 
@@ -13,42 +13,42 @@ const LIVENESS: u8 = b'v';
 const STRIKES: u8 = b'e';
 const SETTINGS: u8 = b'p';
 const CENSUS: u8 = b'c';
-/// Timers of an instance, behind its names.
+/// The tags of an instance's timers. They follow the service's name and the instance's ID in the payload.
 const LEAVES: u8 = b'l';
 const RESTORED: u8 = b'r';
 
-/// How many instances of a service there are.
+/// The numbers of instances of a service.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Census {
     #[n(0)]
     pub instances: u64,
-    /// Could be called.
+    /// Instances that are up.
     #[n(1)]
     pub up: u64,
-    /// Could be, but are ejected.
+    /// Instances that are up but ejected.
     #[n(2)]
     pub ejected: u64,
-    /// Without a session. Counted from the first change at level 4 on.
+    /// Instances without a session. Counted from the first change at feature level 4.
     #[n(3)]
     pub permanent: Option<u64>,
 }
 
-/// Error reports held against an instance.
+/// The recent error reports for an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Strikes {
     #[n(0)]
     pub count: u16,
-    /// Log time of the last one.
+    /// The log time of the last report.
     #[n(1)]
     pub last: Timestamp,
 }
 
-/// One service, by what its keys begin with: family byte and name.
+/// Reads and writes the keys of one service, identified by its prefix (resource type byte and name).
 pub(super) struct Rows {
     prefix: Vec<u8>,
 }
 
-/// What a key of a service is.
+/// The kind of a service key.
 pub(super) enum Part {
     Instance(String),
     Liveness(String),
@@ -57,7 +57,7 @@ pub(super) enum Part {
     Census,
 }
 
-/// The service that a key belongs to, and what the key is.
+/// Parses a key into the service's name and the kind of key.
 pub(super) fn of(key: &Key) -> Option<(String, Part)> {
     let (service, rest) = names::split(key.name())?;
     let (part, rest) = rest.split_first()?;
@@ -73,7 +73,7 @@ pub(super) fn of(key: &Key) -> Option<(String, Part)> {
     Some((service, part))
 }
 
-/// An instance as it is stored.
+/// An instance's stored record, not yet decoded.
 pub struct Row {
     key: Key,
     record: Arc<Record>,
@@ -88,14 +88,14 @@ impl Row {
         }
     }
 
-    /// Its id and what is known of it.
+    /// Decodes the instance, and returns it with its ID.
     #[must_use]
     pub fn read(&self) -> (String, Instance) {
         (self.id(), decoded(&self.record.value))
     }
 }
 
-/// What a timer is about.
+/// The purpose of an instance's timer.
 pub(super) enum Due {
     Leaves,
     Restored,
@@ -106,7 +106,7 @@ impl Rows {
         Self { prefix: [&[FAMILY.0][..], &names::closed(service)].concat() }
     }
 
-    /// What all its keys begin with, family byte first.
+    /// Returns the prefix of all of the service's keys, including the resource type byte.
     pub fn prefix(&self) -> &[u8] {
         &self.prefix
     }
@@ -127,7 +127,7 @@ impl Rows {
         view.get(&self.key(CENSUS, &[])).map(|record| decoded(&record.value)).unwrap_or_default()
     }
 
-    /// Instances without a session. Costs all instances where they are not counted yet.
+    /// Returns the number of instances without a session. Scans all instances if they have not been counted yet.
     pub fn permanent(&self, view: View<'_>) -> u64 {
         let is_permanent = |row: &Row| decoded::<Instance>(&row.record.value).session().is_none();
         self.census(view)
@@ -143,13 +143,13 @@ impl Rows {
         view.get(&self.of(STRIKES, id)).map(|record| decoded(&record.value))
     }
 
-    /// Bytes that a new instance takes beside its value.
+    /// Returns how many bytes of the quota a new instance uses in addition to its value.
     pub fn overhead(&self, id: &str) -> usize {
-        // Instance, liveness and census; their private session counts for itself.
+        // Three keys: instance, liveness and counts. A private session is accounted for separately.
         3 * (coracle_store::limits::KEY_OVERHEAD + self.prefix.len()) + 2 * id.len()
     }
 
-    /// Write what became of an instance, and everything that follows from it: counts and timers.
+    /// Writes or deletes an instance, and updates the counts and timers to match.
     pub fn write(
         &self,
         txn: &mut Txn<'_>,
@@ -193,7 +193,7 @@ impl Rows {
         }
     }
 
-    /// Hang the instance's liveness on a session, or on none.
+    /// Attaches the instance's liveness key to `session`, or deletes the key if that is `None`.
     pub fn set_liveness(&self, txn: &mut Txn<'_>, id: &str, session: Option<SessionId>) {
         let key = self.liveness_key(id);
         match session {
@@ -255,7 +255,7 @@ impl Rows {
     }
 }
 
-/// The service, the instance and the matter of a timer.
+/// Parses a timer payload into the service's name, the instance's ID and the timer's purpose.
 pub(super) fn timed(what: &[u8]) -> Option<(String, String, Due)> {
     let (service, rest) = names::split(what)?;
     let (id, rest) = names::split(rest)?;
@@ -271,5 +271,5 @@ fn encoded(value: impl Encode<()>) -> Value {
 }
 
 pub(super) fn decoded<'b, T: Decode<'b, ()>>(value: &'b [u8]) -> T {
-    minicbor::decode(value).expect("only a service writes its keys")
+    minicbor::decode(value).expect("a stored service value must decode")
 }

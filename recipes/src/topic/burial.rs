@@ -1,7 +1,7 @@
-//! Burial: what a subscription gives up is published among the dead.
+//! Publishes the messages that a subscription gives up on to its dead-letter topic.
 //!
-//! A little at once, the rest in entries of their own: a letter waits under the subscription, with a timer that is due at
-//! once. It counts as dead from the first.
+//! A few are published immediately. The rest are stored under the subscription as pending dead letters, and a timer
+//! publishes them in later entries. A message counts as dead from the moment it is given up.
 
 use coracle_store::{Cause, Level, Revision, Txn};
 use minicbor::{Decode, Encode};
@@ -15,19 +15,19 @@ use super::subscription::{Subscription, dead_letter};
 use super::{Draft, FAMILY, Message};
 use crate::timer;
 
-/// Letters of one entry, and their bytes: the largest message fits.
+/// Limits on the dead letters and bytes that one entry publishes. The largest possible message fits.
 const LETTERS: usize = 64;
 const BYTES: usize = 1_100_000;
-/// Many timers run out in one entry.
+/// The limit for one timer is lower, because many timers fire in one entry.
 const BYTES_OF_TIMER: usize = 16 * 1024;
 
-/// What can still be buried at once.
+/// The remaining budget for publishing dead letters in the current entry.
 pub(super) struct Burials {
     letters: usize,
     bytes: usize,
 }
 
-/// A message that is to be buried.
+/// A message that waits to be published to a dead-letter topic.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Letter {
     #[n(0)]
@@ -36,7 +36,7 @@ pub(super) struct Letter {
     deliveries: u64,
     #[n(2)]
     reason: Box<str>,
-    /// Topic of the dead.
+    /// The dead-letter topic.
     #[n(3)]
     to: Box<str>,
 }
@@ -59,7 +59,7 @@ impl Burials {
     }
 }
 
-/// Give a message up.
+/// Dead-letters a message, either now or, if the budget is used up, in a later entry.
 pub(super) fn bury(
     txn: &mut Txn<'_>,
     burials: &mut Burials,
@@ -85,7 +85,7 @@ pub(super) fn bury(
     wait(txn, subscriber);
 }
 
-/// Bury what waits for it.
+/// Publishes the next batch of a subscription's pending dead letters.
 pub(super) fn due(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>) {
     let mut burials = Burials::of_entry();
     while let Some((place, letter, since)) = first(txn, subscriber) {
@@ -102,13 +102,14 @@ pub(super) fn due(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>) {
     }
 }
 
-/// The first letter, and since when it waits.
+/// Returns the first pending dead letter and the revision at which it was written.
 fn first(txn: &Txn<'_>, subscriber: &Subscriber<'_>) -> Option<(Position, Letter, Revision)> {
     let (key, record) = txn.view().under(subscriber.letters()).next()?;
     Some((Position::of(key), decoded(&record.value), record.mod_revision))
 }
 
-/// Its message has gone while the letter waited: whoever gave it up is told, unless that was another of the same name.
+/// Records that a pending dead letter's message was removed first. The subscription reports a gap, unless it has since
+/// been replaced by another with the same name.
 fn miss(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>, (place, topic, since): (Position, &str, Revision)) {
     let record = txn.get(&subscriber.record()).filter(|record| record.create_revision <= since);
     let Some(mut subscription) = record.map(|record| decoded::<Subscription>(&record.value)) else { return };
@@ -121,12 +122,12 @@ fn wait(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>) {
     timer::set(txn, soon(txn), FAMILY, &alarm.encode());
 }
 
-/// How large a message lies; `None` if retention has taken it.
+/// Returns the stored size of a message, or `None` if retention has removed it.
 fn bytes(txn: &Txn<'_>, topic: &str, place: Position) -> Option<usize> {
     Topic::new(topic).message(txn.view(), place.seq).map(|record| record.value.len())
 }
 
-/// That is never refused: what is given up is somebody's data.
+/// Publishes a dead letter. This is never rejected, because that would lose the user's data.
 fn publish(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>, place: Position, letter: Letter) {
     let Letter { topic, deliveries, reason, to } = letter;
     let Some(Found { message, content_type, .. }) = read::message(txn.view(), &topic, place.seq) else {
@@ -144,12 +145,12 @@ fn publish(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>, place: Position, lett
     let topic = Topic::new(&to);
     let mut log = topic.open(txn);
     let bounds = topic.retention(txn.view()).unwrap_or_default();
-    // One that is larger than all that is kept stays until the next.
+    // A message larger than `max_bytes` is kept until the next one is published.
     let max_bytes = bounds.max_bytes.map(|most| if new_rules { most.max(draft.size()) } else { most });
     let retention = Retention { max_bytes, overflow: Overflow::DropOldest, ..bounds };
     let came = Came::of(std::slice::from_ref(&draft));
     topic.append(txn, &mut log, vec![draft]);
     let kept = retention::enforce(txn, &topic, &mut log, &retention, &came);
-    debug_assert!(kept.is_ok(), "the oldest make room");
+    debug_assert!(kept.is_ok(), "`DropOldest` never rejects a publish");
     topic.settle(txn, log);
 }

@@ -1,4 +1,4 @@
-//! Deliveries of a subscription: acknowledged, given back or renewed, by receipt; and how they come back or die.
+//! Settles a subscription's deliveries by receipt (ack, nack, renew), and requeues or dead-letters those that fail.
 
 use std::sync::Arc;
 
@@ -17,12 +17,12 @@ use super::subscription::{Name, Subscription, VISIBILITY_MS};
 use super::{FAMILY, Message, Outcome, Refusal};
 use crate::{bounded, encoded, row, timer};
 
-/// Messages of one receive.
+/// Maximum number of messages in one receive.
 pub const RECEIVE: usize = 100;
-/// Receipts of one call.
+/// Maximum number of receipts in one operation.
 pub const RECEIPTS: usize = 1_000;
 
-/// What proves a delivery: the message's place, and the revision that handed it out.
+/// Identifies one delivery: the message's position, and the revision that delivered it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Receipt {
     #[n(0)]
@@ -37,7 +37,7 @@ impl Receipt {
         encoded(self)
     }
 
-    /// What [`Receipt::encode`] wrote; `None` if it did not.
+    /// Decodes the output of [`Receipt::encode`]. Returns `None` for any other bytes.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         minicbor::decode(bytes).ok().filter(|receipt: &Self| receipt.encode() == bytes)
@@ -48,35 +48,35 @@ impl Receipt {
 pub struct Receive {
     #[n(0)]
     pub from: Name,
-    /// `None`, `Session` or `Private`: with a session, what is not settled when it ends comes back at once.
+    /// `None`, `Session` or `Private`. With a session, unsettled deliveries are requeued as soon as it ends.
     #[n(1)]
     pub attach: Attach,
-    /// 1..=[`RECEIVE`]
+    /// The maximum number of messages: 1..=[`MAX_RECEIVE_BATCH`].
     #[n(2)]
     pub max: u64,
-    /// `None` is that of the subscription, or the life of the session if there is one.
+    /// The visibility timeout. `None` means the subscription's default without a session, and no timeout with one.
     #[n(3)]
     pub visibility: Option<Millis>,
-    /// Acknowledged in the same entry, first.
+    /// Receipts to acknowledge in the same entry, before receiving.
     #[n(4)]
     pub acks: Vec<Receipt>,
-    /// Acknowledge what is received at once: at most once.
+    /// Whether to acknowledge the messages on delivery (at most once).
     #[n(5)]
     pub ack: bool,
 }
 
-/// What a receive answers.
+/// The result of a receive.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Received {
     #[n(0)]
     pub deliveries: Vec<Delivery>,
-    /// Which of the acks were of current deliveries.
+    /// Which of the acks referred to current deliveries.
     #[n(1)]
     pub acks: Vec<bool>,
-    /// Nothing was found so far, but there is more to look at: receive again.
+    /// True if nothing was found within the scan limit, but more messages remain. The caller should receive again.
     #[n(2)]
     pub more: bool,
-    /// Retention took what the subscription had not seen, between these positions.
+    /// Set if retention removed messages that the subscription had not seen, between these positions.
     #[n(3)]
     pub gap: Option<(u64, u64)>,
     #[n(4)]
@@ -89,48 +89,48 @@ pub struct Delivery {
     pub receipt: Receipt,
     #[n(1)]
     pub topic: Box<str>,
-    /// 1 the first time.
+    /// The number of deliveries, starting at 1.
     #[n(2)]
     pub deliveries: u64,
     #[n(3)]
     pub content_type: ContentType,
     #[n(4)]
     pub message: Message,
-    /// When it comes back if nothing is said; `None`: when the session ends.
+    /// When the message is requeued unless it is settled. `None` means when the session ends.
     #[n(5)]
     pub until: Option<Timestamp>,
 }
 
-/// What to do with deliveries.
+/// How to settle deliveries.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Settle {
     #[n(0)]
     Ack,
     #[n(1)]
     Nack(#[n(0)] Nack),
-    /// Keep it so much longer, from now on; as long as the subscription says if it is not said.
+    /// Restarts the visibility timeout, with this duration or the subscription's default.
     #[n(2)]
     Renew(#[n(0)] Option<Millis>),
 }
 
-/// How to give back.
+/// The options of a negative acknowledgement.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Nack {
-    /// Not before this time has passed.
+    /// The delay before the message is delivered again.
     #[n(0)]
     pub delay: Millis,
-    /// This delivery does not count.
+    /// If true, this delivery does not count as an attempt.
     #[n(1)]
     pub uncounted: bool,
-    /// Dead at once.
+    /// Whether to dead-letter the message immediately.
     #[n(2)]
     pub fatal: bool,
-    /// For people; goes with the dead.
+    /// A free-form reason, which is stored with the dead letter.
     #[n(3)]
     pub reason: Box<str>,
 }
 
-/// How a message came to be dead; it goes with it.
+/// Where a dead letter came from, and why it was dead-lettered. It is stored with the message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Dead {
     #[n(0)]
@@ -143,12 +143,12 @@ pub struct Dead {
     pub deliveries: u64,
     #[n(4)]
     pub reason: Box<str>,
-    /// Who had given it up before, if it was among the dead already.
+    /// The subscriptions that dead-lettered the message earlier, if it was already a dead letter.
     #[n(5)]
     pub before: Option<Vec<Name>>,
 }
 
-/// Settle deliveries; answers which of the receipts were of current ones. The others change nothing.
+/// Settles deliveries, and returns which receipts were current. Stale receipts change nothing.
 pub(super) fn settle(
     txn: &mut Txn<'_>,
     name: &Name,
@@ -188,14 +188,14 @@ pub(super) fn settle(
     Ok(Outcome::Settled(settled, visibility))
 }
 
-/// Whether a receipt is of a delivery that has neither been settled nor come back.
+/// Returns whether a receipt belongs to a delivery that has been neither settled nor requeued.
 #[must_use]
 pub fn is_current(view: View<'_>, name: &Name, receipt: Receipt) -> bool {
     let mut subscriber = name.subscriber();
     subscriber.load(view).is_some() && current(view, &subscriber, receipt).is_some()
 }
 
-/// The receipts of what a session has in flight of a subscription.
+/// Returns the receipts of a session's in-flight messages from a subscription.
 #[must_use]
 pub fn receipts(view: View<'_>, name: &Name, session: SessionId) -> Vec<Receipt> {
     let receipt = |key: Key| {
@@ -205,7 +205,7 @@ pub fn receipts(view: View<'_>, name: &Name, session: SessionId) -> Vec<Receipt>
     super::flights(view, name, session).into_iter().filter_map(receipt).collect()
 }
 
-/// The delivery that a receipt is of, if it is still the current one.
+/// Returns the delivery of a receipt, if it is still current.
 fn current(
     view: View<'_>,
     subscriber: &Subscriber<'_>,
@@ -217,7 +217,7 @@ fn current(
     (delivery.delivered == receipt.delivered).then_some((key, record, delivery))
 }
 
-/// Take a delivery out of the air.
+/// Deletes a current delivery and its timer, and returns it.
 fn take(
     txn: &mut Txn<'_>,
     subscriber: &Subscriber<'_>,
@@ -278,7 +278,7 @@ fn renew(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>, receipt: Receipt, visib
     true
 }
 
-/// A visibility or a delay is over, in one life of a subscription.
+/// Handles the end of a visibility timeout or delay, unless the timer is from an earlier incarnation.
 pub(super) fn due(txn: &mut Txn<'_>, subscriber: Subscriber<'_>, place: Position) {
     let key = subscriber.in_flight(place);
     let mut subscriber = subscriber;
@@ -294,8 +294,7 @@ pub(super) fn due(txn: &mut Txn<'_>, subscriber: Subscriber<'_>, place: Position
     subscriber.store(txn, &subscription);
 }
 
-/// Sessions ended, and what they had received is not in the air any more. A crash counts as a failure of what was not
-/// settled, a good-bye does not.
+/// Requeues the unsettled deliveries of ended sessions. A crash counts as a failed attempt, and a clean close does not.
 pub(super) fn released(txn: &mut Txn<'_>, gone: &[(Name, Part, Key, Arc<Record>)], cause: Cause) {
     let uncounted = cause == Cause::SessionClosed && txn.level() >= Level::TWO;
     let mut burials = Burials::of_entry();
@@ -322,7 +321,7 @@ pub(super) fn released(txn: &mut Txn<'_>, gone: &[(Name, Part, Key, Arc<Record>)
     }
 }
 
-/// To be handed out again, in its old place; or dead, if that was its last delivery.
+/// Requeues a message at its old position, or dead-letters it if it has reached `max_deliveries`.
 fn come_back(
     txn: &mut Txn<'_>,
     burials: &mut Burials,

@@ -1,5 +1,5 @@
-//! What topics did at level 1 of the log: a topic began behind all that were gone, and losses were told by their revision
-//! alone.
+//! Topic behavior at feature level 1, which is needed to replay its log entries. A new topic started after the last seq
+//! of all deleted topics, and losses were identified only by their revision.
 
 use coracle_store::{Txn, View};
 
@@ -7,20 +7,20 @@ use super::log::{FLOOR, Log, Mark, Topic, floor, mark, put_mark, put_number, who
 use super::subscription::{Name, Subscription};
 use super::{read, subject};
 
-/// Topics of a pattern that one receive looked at to tell of a loss.
+/// Maximum number of a pattern's topics that one receive scanned to report a loss.
 const TOPICS: usize = 64;
 
-/// Messages that one entry of a delete took.
+/// Maximum number of messages that one entry of a topic deletion removed.
 pub(super) const DELETE_SLICE: u64 = 4_096;
 
-/// Losses of a topic were written down.
+/// Records a topic's losses by raising the global floor.
 pub(super) fn lose(txn: &mut Txn<'_>, log: &Log) {
     if log.floor_revision > floor(txn.view()) {
         put_number(txn, whole(FLOOR, &[]), log.floor_revision.0);
     }
 }
 
-/// A topic was forgotten.
+/// Raises the watermark when a topic is deleted.
 pub(super) fn forget(txn: &mut Txn<'_>, log: &Log) {
     let mark = mark(txn.view());
     let (seq, revision) = (mark.seq.max(log.last_seq), mark.revision.max(log.floor_revision));
@@ -30,7 +30,7 @@ pub(super) fn forget(txn: &mut Txn<'_>, log: &Log) {
     }
 }
 
-/// A subscription was told of a loss.
+/// Returns the gap to report to a subscription, if any, and marks it as reported.
 pub(super) fn told(txn: &Txn<'_>, name: &Name, subscription: &mut Subscription) -> Option<(u64, u64)> {
     let (from, to) = lost(txn.view(), &name.subject, subscription)?;
     if to <= subscription.gap_told {

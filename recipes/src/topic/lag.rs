@@ -1,8 +1,8 @@
-//! How far the subscriptions of a subject are behind, counted together and in slices.
+//! Computes the lag of all subscriptions of a subject together, in batches.
 //!
-//! A look takes what has to be known of some messages, and no body; the counting is done after it. So nobody is held up,
-//! however many are behind, and however far: [`Lags::look`] under the state's lock, [`Lags::count`] without it, again
-//! while it answers true.
+//! A scan copies the metadata of a few messages, without their bodies, and the counting happens afterwards. The store
+//! is therefore never blocked for long, however large the lags are. Call [`LagCounter::scan`] under the state's lock
+//! and [`LagCounter::count`] without it, and repeat while `count` returns true.
 
 use coracle_store::{Revision, Timestamp, View};
 
@@ -12,45 +12,46 @@ use super::read::{self, Reach};
 use super::subject;
 use super::subscription::{Name, Subscription};
 
-/// Messages counted for one subscription.
+/// Maximum number of messages that are counted for one subscription.
 pub const LAG: usize = 10_000;
-/// Messages and publishes of one look.
+/// Maximum number of messages and publishes in one scan.
 const SLICE: usize = 1_024;
-/// The same in the past, where each costs more.
+/// The same limit for a scan at a past revision, where each step costs more.
 const SLICE_OF_PAST: usize = 64;
-/// Messages and publishes of all looks together: what a topic keeps unless its bounds are set.
+/// Maximum number of messages and publishes in all scans together. A topic with default retention holds no more.
 const LOOKS: usize = 262_144;
-/// Comparisons of a message with a subscription, all together. Those with a filter cost more.
+/// Maximum total number of comparisons between a message and a subscription. One with a filter counts as several.
 const EFFORT: usize = 16_000_000;
 const FILTER: usize = 8;
 
-/// Subscriptions of one subject that are being counted.
+/// Counts the lag of the subscriptions of one subject.
 pub struct Lags {
     subject: Box<str>,
     revision: Revision,
-    /// In the order in which they were asked for.
+    /// The subscriptions and their lags, in request order.
     of: Vec<(Name, Subscription, Lag)>,
-    /// Those whose cursor is still ahead of `at`, the furthest first; and those whose messages are being counted.
+    /// Indexes into `of`. `next` has those whose cursor is still ahead of `at`, furthest first, and `counting` those
+    /// whose messages are being counted.
     next: Vec<usize>,
     counting: Vec<usize>,
-    /// All up to here was looked at.
+    /// Everything up to this position has been scanned.
     at: Position,
     looks: usize,
     effort: usize,
 }
 
-/// How far one subscription is behind.
+/// The lag of one subscription.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lag {
-    /// Messages ahead that it will hand out, at most [`LAG`].
+    /// The number of messages that it has yet to deliver, at most [`MAX_LAG`].
     pub messages: usize,
-    /// There may be more.
+    /// Whether counting stopped at a limit, so that there may be more.
     pub more: bool,
-    /// When the first of them was published.
+    /// When the oldest of these messages was published.
     pub oldest: Option<Timestamp>,
 }
 
-/// What a look took.
+/// The message metadata that one scan copied.
 pub struct Slice {
     heads: Vec<Head>,
     upto: Position,
@@ -66,7 +67,7 @@ struct Head {
 }
 
 impl Lags {
-    /// Begin to count for subscriptions of one subject, as they were at a revision.
+    /// Starts to count for subscriptions of one subject, as of `revision`.
     #[must_use]
     pub fn of(subject: &str, revision: Revision, subscriptions: Vec<(Name, Subscription)>) -> Self {
         let of: Vec<_> = subscriptions.into_iter().map(|(name, it)| (name, it, Lag::default())).collect();
@@ -76,7 +77,7 @@ impl Lags {
         Self { subject, revision, of, next, counting, at, looks: LOOKS, effort: EFFORT }
     }
 
-    /// Take what is to be counted next.
+    /// Copies the metadata of the next batch of messages. `past` is true if `view` is at a past revision.
     #[must_use]
     pub fn look(&self, view: View<'_>, past: bool) -> Slice {
         let next = self.next.last().filter(|_| self.counting.is_empty());
@@ -85,7 +86,7 @@ impl Lags {
         let reach = Reach { messages: usize::MAX, bytes: usize::MAX, looks, whole: false };
         let mut heads = Vec::new();
         let walked = read::walk(view, &self.subject, from, reach, |_, place, _, head| {
-            // What came since is not counted.
+            // Messages published after the starting revision are not counted.
             if place.revision <= self.revision {
                 let (key, dead) = (head.key.map(Into::into), head.dead.clone());
                 heads.push(Head { place: position(&self.subject, place), time: head.time, key, dead });
@@ -96,7 +97,7 @@ impl Lags {
         Slice { heads, upto, looked: walked.looked, end: walked.end }
     }
 
-    /// Count it; true if there is more to look at.
+    /// Counts one batch. Returns whether another scan is needed.
     pub fn count(&mut self, slice: Slice) -> bool {
         let Self { subject, of, next, counting, effort, .. } = self;
         for Head { place, time, key, dead } in slice.heads {
@@ -128,13 +129,13 @@ impl Lags {
         false
     }
 
-    /// What was counted, in the order in which it was asked for.
+    /// Returns the results in request order.
     pub fn done(self) -> impl Iterator<Item = (Name, Subscription, Lag)> {
         self.of.into_iter()
     }
 }
 
-/// In one topic, the seq alone is the place.
+/// Normalizes a position for comparison. Within a single topic, only the seq matters.
 fn position(subject: &str, place: Position) -> Position {
     if subject::is_pattern(subject) { place } else { Position::after_seq(place.seq) }
 }

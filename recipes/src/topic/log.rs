@@ -1,4 +1,4 @@
-//! The messages of one topic, as keys: how they come and how they go.
+//! The storage of one topic's message log: its keys, and how messages are appended and removed.
 
 use coracle_store::{Cause, ContentType, Epoch, Key, Level, Record, Revision, Timestamp, Txn, Value, View};
 use minicbor::bytes::ByteSlice;
@@ -13,71 +13,72 @@ pub(super) const MESSAGE: u8 = b'm';
 const BY_KEY: u8 = b'k';
 const STATE: u8 = b's';
 pub(super) const CONFIG: u8 = b'c';
-/// Of the whole family, under the empty name.
+/// This and the following tags are for keys that span all topics, under the empty name.
 const ORDER: u8 = b'r';
 pub(super) const FLOOR: u8 = b'f';
 const MARK: u8 = b'h';
 pub(super) const LOSSES: u8 = b'l';
 pub(super) const GONE: u8 = b'g';
 
-/// Spans of messages that are known to be no loss, although retention has come past them.
+/// The number of seq ranges below the floor that are remembered as not lost.
 const SPARED: usize = 16;
 
-/// Bytes accounted for a message beside body, key and headers.
+/// The bytes accounted for each message in addition to its body, key and headers.
 pub const MESSAGE_OVERHEAD: usize = 256;
 
-/// One topic, by what its keys begin with: family byte and name.
+/// A handle to one topic, identified by its key prefix (resource type byte and name).
 pub(super) struct Topic<'n> {
     pub name: &'n str,
     prefix: Vec<u8>,
 }
 
-/// What a topic counts.
+/// The counters of a topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Log {
-    /// Of the newest message ever published; the next one is one more.
+    /// The seq of the newest message ever published. The next message gets the following number.
     #[n(0)]
     pub last_seq: u64,
-    /// Messages kept.
+    /// The number of retained messages.
     #[n(1)]
     pub count: u64,
-    /// Their sizes together.
+    /// The total size of the retained messages.
     #[n(2)]
     pub bytes: u64,
-    /// Nothing up to this seq is kept: retention took it, or it was of a former life of the topic.
+    /// No message up to this seq is retained: retention removed it, or it belonged to a deleted topic of this name.
     #[n(3)]
     pub floor: u64,
-    /// Revision of the newest message that retention took.
+    /// The revision of the newest message that retention removed.
     #[n(4)]
     pub floor_revision: Revision,
-    /// When the timer that looks for old messages runs out.
+    /// When the timer that enforces `max_age` fires.
     #[n(5)]
     pub(super) alarm: Option<Timestamp>,
-    /// Sweeps for superseded messages that are under way: meanwhile nothing else is dropped for its count or bytes.
+    /// The number of running sweeps for superseded messages. Meanwhile, nothing is dropped for the count or size limit.
     #[n(6)]
     pub(super) sweeps: Option<u64>,
-    /// Number of the publish, within its revision, of the newest message that retention took.
+    /// The publish number, within its revision, of the newest message that retention removed.
     #[n(7)]
     pub(super) floor_number: Option<u64>,
-    /// Number of the newest loss: see [`super::losses`]. 0 while it is to be given.
+    /// The number of the newest loss (see [`super::losses`]). It is 0 until a number is assigned.
     #[n(8)]
     pub(super) lost: Option<u64>,
-    /// The last seq when this life of the topic began.
+    /// The value of `last_seq` when this incarnation of the topic was created.
     #[n(9)]
     pub(super) born: Option<u64>,
-    /// Lost messages whose keys are not known: see [`super::lost_keys`].
+    /// The newest lost messages whose keys are unknown. See [`super::lost_keys`].
     #[n(10)]
     pub(super) nameless: Option<Nameless>,
-    /// First and last seq of what had gone by itself when retention came there, the last [`SPARED`] such spans.
+    /// The first and last seq of ranges that were already superseded or expired when retention reached them. Only the
+    /// latest [`MAX_SPARED_RANGES`] are kept.
     #[n(11)]
     pub(super) spared: Option<Vec<(u64, u64)>>,
-    /// The last seq before each epoch in which somebody has published: those in between were never given here.
+    /// For each epoch with a publish, the last seq before it. The seqs that were skipped were never assigned here.
     #[n(12)]
     pub(super) leaps: Option<Vec<(u64, Epoch)>>,
 }
 
-/// One publish in the order over all topics: messages `first..first + count` of a topic. It stays as long as one of
-/// them does.
+/// One publish in the order over all topics: the messages `first..first + count` of a topic. The record exists as long
+/// as any of these messages does.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Publication {
     #[n(0)]
@@ -90,7 +91,7 @@ pub(super) struct Publication {
     pub time: Timestamp,
 }
 
-/// What counts of a message that goes, without copying it.
+/// The fields of a message that are needed to remove it, decoded without copying.
 #[derive(Debug, Decode)]
 struct Weighed<'b> {
     #[n(1)]
@@ -111,20 +112,20 @@ impl Weighed<'_> {
     }
 }
 
-/// The place of a publish in that order.
+/// The position of a publish in the order over all topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Turn {
     pub revision: Revision,
-    /// Within the revision.
+    /// The number of the publish within its revision.
     pub number: u64,
 }
 
-/// The place of a message in the one order over all topics. In one topic, `seq` alone tells the order.
+/// The position of a message in the order over all topics. Within one topic, `seq` alone determines the order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Position {
     #[n(0)]
     pub revision: Revision,
-    /// Of the publish within its revision.
+    /// The number of the publish within its revision.
     #[n(1)]
     pub number: u64,
     #[n(2)]
@@ -132,9 +133,9 @@ pub struct Position {
 }
 
 impl Log {
-    /// The place of the newest message that retention took.
+    /// Returns the position of the newest message that retention removed.
     pub(super) fn floor_place(&self) -> Position {
-        // Before losses had numbers, only the revision was known.
+        // Before losses were numbered, only the revision was stored.
         let unknown = if self.floor_revision > Revision(0) { u64::MAX } else { 0 };
         let (revision, number) = (self.floor_revision, self.floor_number.unwrap_or(unknown));
         if revision > Revision(0) {
@@ -144,14 +145,13 @@ impl Log {
         }
     }
 
-    /// Whether a message that was there, and is not any more, is lost. What was superseded, or went by its own ttl, is
-    /// not.
+    /// Returns whether a removed message counts as lost. One that was superseded or reached its own TTL does not.
     pub(super) fn has_lost(&self, seq: u64) -> bool {
         let mut spared = self.spared.iter().flatten();
         seq <= self.floor && !spared.any(|(first, last)| (*first..=*last).contains(&seq))
     }
 
-    /// Retention takes the oldest message: what lay before it had gone by itself.
+    /// Records that the messages between the floor and `oldest` were already gone, and are therefore not lost.
     fn spare(&mut self, oldest: u64) {
         if self.floor + 1 == oldest {
             return;
@@ -163,12 +163,12 @@ impl Log {
         spared.push((self.floor + 1, oldest - 1));
     }
 
-    /// The number of its newest loss.
+    /// Returns the number of the topic's newest loss.
     pub(super) fn number_lost(&self) -> u64 {
         self.lost.unwrap_or(losses::UNNUMBERED)
     }
 
-    /// Whether nobody has published since the topic is there.
+    /// Returns whether nothing has been published since the topic was created.
     pub(super) fn is_untouched(&self) -> bool {
         let unknown = self.floor_revision == Revision(0) && self.floor == self.last_seq;
         self.born.map_or(unknown, |born| born == self.last_seq)
@@ -188,7 +188,7 @@ impl<'n> Topic<'n> {
         view.get(&self.key(STATE, &[])).map(|record| decoded(&record.value))
     }
 
-    /// What is known of a topic that is not there: where its counters go on.
+    /// Returns the counters of a topic that does not currently exist, from its tombstone or else from the watermark.
     pub fn born(&self, view: View<'_>) -> Log {
         losses::remembered(view, self.name).unwrap_or_else(|| {
             let Mark { seq, .. } = mark(view);
@@ -196,7 +196,7 @@ impl<'n> Topic<'n> {
         })
     }
 
-    /// The counters to go on with.
+    /// Returns the topic's counters for a write, whether or not the topic exists.
     pub fn open(&self, txn: &Txn<'_>) -> Log {
         self.log(txn.view()).unwrap_or_else(|| {
             let log = self.born(txn.view());
@@ -217,7 +217,7 @@ impl<'n> Topic<'n> {
         }
     }
 
-    /// What is kept from `seq` on, in order.
+    /// Returns the retained messages from `seq` on, in order.
     pub fn from<'a>(&self, view: View<'a>, seq: u64) -> impl Iterator<Item = (u64, &'a Record)> + use<'a> {
         let prefix = self.part(MESSAGE);
         view.seek(&self.key(MESSAGE, &seq.to_be_bytes()))
@@ -234,14 +234,14 @@ impl<'n> Topic<'n> {
         newest.map(|(key, record)| (last_number(key), &**record))
     }
 
-    /// Messages with this key, the oldest first.
+    /// Returns the seqs of the messages with this key, oldest first.
     pub fn with_key<'a>(&self, view: View<'a>, key: &str) -> impl DoubleEndedIterator<Item = u64> + use<'a> {
         let prefix = self.key(BY_KEY, &names::closed(key));
         view.scan(FAMILY, prefix.name()).map(|(key, _)| last_number(key))
     }
 
-    /// The next of the messages with keys, in the order of keys and then of time, behind a place in it: the place,
-    /// the key, the seq.
+    /// Returns the entry of the key index that follows the cursor `place`, as its cursor, key and seq. The index is
+    /// sorted by key and then by seq.
     pub fn keyed_after(&self, view: View<'_>, place: &[u8]) -> Option<(Vec<u8>, String, u64)> {
         let prefix = self.part(BY_KEY);
         let start = [&prefix[..], place, &[0]].concat();
@@ -251,10 +251,10 @@ impl<'n> Topic<'n> {
         Some((place.to_vec(), name, last_number(key)))
     }
 
-    /// Append messages as one publish.
+    /// Appends messages as one publish.
     pub fn append(&self, txn: &mut Txn<'_>, log: &mut Log, drafts: Vec<Draft>) {
         let (revision, epoch) = (txn.revision(), txn.view().epoch());
-        // The cluster of before may have given the next seqs.
+        // After a restore, skip ahead: the old cluster may already have assigned the next seqs.
         if log.last_seq < epoch.start().0 {
             log.leaps.get_or_insert_default().push((log.last_seq, epoch));
             log.last_seq = epoch.start().0;
@@ -283,7 +283,7 @@ impl<'n> Topic<'n> {
         }
     }
 
-    /// Take a message out; answers where it lay and its key, if it is there.
+    /// Removes a message. Returns its position and key, or `None` if it does not exist.
     pub fn remove(&self, txn: &mut Txn<'_>, log: &mut Log, seq: u64) -> Option<(Position, Option<Box<str>>)> {
         let key = self.key(MESSAGE, &seq.to_be_bytes());
         let record = txn.get(&key)?.clone();
@@ -298,7 +298,8 @@ impl<'n> Topic<'n> {
         log.count -= 1;
         log.bytes -= message.size();
         let turn = Turn { revision: record.mod_revision, number: message.number };
-        let publication: Publication = decoded(&txn.get(&turn.key()).expect("a message was published").value);
+        let publication: Publication =
+            decoded(&txn.get(&turn.key()).expect("a message has a publication").value);
         let left = self.from(txn.view(), publication.first).next();
         if left.is_none_or(|(seq, _)| seq >= publication.first + publication.count) {
             txn.delete(&turn.key(), Cause::Command);
@@ -306,7 +307,7 @@ impl<'n> Topic<'n> {
         Some((Position { revision: turn.revision, number: turn.number, seq }, message.key.map(Into::into)))
     }
 
-    /// Take the oldest message out because it may not be kept any longer.
+    /// Removes the oldest message for retention and records the loss. Returns false if there is no message.
     pub fn drop_oldest(&self, txn: &mut Txn<'_>, log: &mut Log) -> bool {
         let oldest = self.from(txn.view(), log.floor + 1).next().map(|(seq, _)| seq);
         let Some(seq) = oldest else { return false };
@@ -320,8 +321,8 @@ impl<'n> Topic<'n> {
         true
     }
 
-    /// Write the counters; a topic without messages and settings leaves none. But no seq is ever given twice, and no
-    /// loss goes unsaid.
+    /// Writes the counters. A topic without messages and settings is deleted instead. Its tombstone ensures that no seq
+    /// is reused and no loss goes unreported.
     pub fn settle(&self, txn: &mut Txn<'_>, mut log: Log) {
         let key = self.key(STATE, &[]);
         let as_before = txn.level() < Level::TWO;
@@ -358,13 +359,13 @@ impl<'n> Topic<'n> {
 }
 
 impl Position {
-    /// Behind all that a revision published.
+    /// Returns the position after all messages that were published at `revision`.
     #[must_use]
     pub fn after(revision: Revision) -> Self {
         Self { revision, number: u64::MAX, seq: u64::MAX }
     }
 
-    /// Behind a message of one topic.
+    /// Returns the position after the message `seq` of a single topic.
     #[must_use]
     pub fn after_seq(seq: u64) -> Self {
         Self { seq, ..Self::default() }
@@ -378,9 +379,9 @@ impl Position {
         [self.revision.0, self.number, self.seq].iter().flat_map(|n| n.to_be_bytes()).collect()
     }
 
-    /// The place that a key ends with.
+    /// Decodes the position at the end of a key.
     pub(super) fn of(key: &Key) -> Self {
-        let bytes: &[u8; 24] = key.as_bytes().last_chunk().expect("a key that ends with a place");
+        let bytes: &[u8; 24] = key.as_bytes().last_chunk().expect("the key must end with a position");
         let (numbers, _) = bytes.as_chunks::<8>();
         let number = |i: usize| u64::from_be_bytes(numbers[i]);
         Self { revision: Revision(number(0)), number: number(1), seq: number(2) }
@@ -393,7 +394,7 @@ impl Turn {
     }
 }
 
-/// The publishes from a place on, in the one order over all topics.
+/// Returns the publishes starting at `from`, in the order over all topics.
 pub(super) fn publications(view: View<'_>, from: Turn) -> impl Iterator<Item = (Turn, Publication)> {
     let prefix = whole(ORDER, &[]);
     view.seek(&from.key())
@@ -401,7 +402,7 @@ pub(super) fn publications(view: View<'_>, from: Turn) -> impl Iterator<Item = (
         .map(|(key, record)| (turn(key), decoded(&record.value)))
 }
 
-/// The publishes before a place, or all, the newest first.
+/// Returns the publishes before `before` (all, if `None`), newest first.
 pub(super) fn publications_back(
     view: View<'_>,
     before: Option<Turn>,
@@ -411,16 +412,16 @@ pub(super) fn publications_back(
     all.map(|(key, record)| (turn(key), decoded(&record.value)))
 }
 
-/// What is known of all the topics that nobody remembers.
+/// A summary of all deleted topics that have no tombstone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Mark {
-    /// The highest of their last seqs: a topic that is not remembered begins behind it.
+    /// The highest of their last seqs. A new topic without a tombstone starts after it.
     #[n(0)]
     pub seq: u64,
-    /// Revision of the newest of their messages that retention took.
+    /// The revision of the newest of their messages that retention removed.
     #[n(1)]
     pub revision: Revision,
-    /// Number of the newest loss among them, since losses have numbers.
+    /// The number of their newest loss. `None` in records from before losses were numbered.
     #[n(2)]
     pub lost: Option<u64>,
 }
@@ -433,24 +434,24 @@ pub(super) fn mark(view: View<'_>) -> Mark {
     view.get(&whole(MARK, &[])).map(|record| decoded(&record.value)).unwrap_or_default()
 }
 
-/// Revision of the newest message of any topic that retention took, before losses had numbers.
+/// Returns the revision of the newest message of any topic that retention removed before losses were numbered.
 pub(super) fn floor(view: View<'_>) -> Revision {
     Revision(number(view, &whole(FLOOR, &[])))
 }
 
 fn turn(key: &Key) -> Turn {
-    let revision = key.as_bytes()[key.as_bytes().len() - 16..].first_chunk().expect("sixteen bytes");
+    let revision = key.as_bytes()[key.as_bytes().len() - 16..].first_chunk().expect("16 bytes remain");
     Turn { revision: Revision(u64::from_be_bytes(*revision)), number: last_number(key) }
 }
 
-/// A key of the whole family: no topic has the empty name.
+/// Builds a key that spans all topics. It uses the empty name, which no topic can have.
 pub(super) fn whole(part: u8, rest: &[u8]) -> Key {
     Topic::new("").key(part, rest)
 }
 
 pub(super) fn number(view: View<'_>, key: &Key) -> u64 {
     view.get(key).map_or(0, |record| {
-        u64::from_be_bytes(record.value.first_chunk().copied().expect("only topics write their keys"))
+        u64::from_be_bytes(record.value.first_chunk().copied().expect("a stored number has 8 bytes"))
     })
 }
 
@@ -463,9 +464,9 @@ pub(super) fn put(txn: &mut Txn<'_>, key: Key, value: &impl Encode<()>) {
 }
 
 pub(super) fn last_number(key: &Key) -> u64 {
-    u64::from_be_bytes(*key.as_bytes().last_chunk().expect("a key that ends with a number"))
+    u64::from_be_bytes(*key.as_bytes().last_chunk().expect("the key must end with a number"))
 }
 
 pub(super) fn decoded<'b, T: Decode<'b, ()>>(value: &'b [u8]) -> T {
-    minicbor::decode(value).expect("only topics write their keys")
+    minicbor::decode(value).expect("a stored topic value must decode")
 }

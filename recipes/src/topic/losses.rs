@@ -1,14 +1,15 @@
-//! What retention took, and what is remembered of the topics that are gone.
+//! Tracks the messages that retention removed, so that readers are told about gaps, and keeps tombstones of deleted
+//! topics.
 //!
-//! A reader has lost something if retention took a message of its subject behind its place, and took it since the reader
-//! was last told. The second is what the numbers are for: losses are numbered over all topics as they happen, each topic
-//! knows the newest of its own, and a reader up to which number it has heard. A place alone would not do: topics keep
-//! messages for different times, so what is lost next may be older than what was lost before.
+//! A reader has a gap if retention removed a message of its subject that is after its position, and did so since the
+//! reader was last notified. Loss numbers decide the second part. Losses are numbered consecutively across all topics,
+//! each topic stores the number of its newest loss, and each reader knows the last number it has seen. A position alone
+//! would not be enough: topics have different retention, so the next lost message may be older than the last one.
 //!
-//! A topic without messages and settings leaves no key of its own, but its counters stay here, so that its next life goes
-//! on with the next seq, and what its readers lost is told. [`BUCKETS`] × [`OF_BUCKET`] topics are remembered, those that
-//! went last. Of the rest it is only known how far their seqs went: a topic that nobody remembers begins behind all of
-//! them, and who has read of a former life is told that something may be missing.
+//! A topic without messages and settings has no keys of its own, but a tombstone keeps its counters. If the topic is
+//! used again, it continues with the next seq, and its readers' gaps are still reported. Tombstones are kept for the
+//! [`BUCKETS`] × [`TOPICS_PER_BUCKET`] most recently deleted topics. For all others, only the highest seq is known. A
+//! topic without a tombstone starts after that seq, and a reader of its earlier incarnation is told of a possible gap.
 
 use coracle_store::{Cause, Flaw, Revision, Txn, View};
 use minicbor::{Decode, Encode};
@@ -18,32 +19,32 @@ use super::log::{
 };
 use super::{FAMILY, lost_keys, read, subject};
 
-/// By their names, so that one that goes costs one short key.
+/// Tombstones are bucketed by a hash of the topic's name, so that deleting a topic rewrites only one small key.
 const BUCKETS: usize = 256;
 const OF_BUCKET: usize = 16;
-/// Topics that are looked at for one pattern; beyond that, any loss counts.
+/// Maximum number of topics scanned for one pattern. If it has more, any loss is reported as a gap.
 const TOPICS: usize = 1_024;
 
-/// The number of what was lost before losses had numbers.
+/// The loss number that stands for all losses from before they were numbered.
 pub(super) const UNNUMBERED: u64 = 1;
 
-/// The losses of all topics.
+/// The loss counters that span all topics.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 struct Losses {
-    /// Number of the newest.
+    /// The number of the newest loss.
     #[n(0)]
     count: u64,
-    /// The newest message that was ever taken: who is past it has lost nothing.
+    /// The newest message that retention has ever removed. A reader that is past it has lost nothing.
     #[n(1)]
     newest: Position,
-    /// The same two of topics that are gone.
+    /// This and `newest_gone` are the same two values for deleted topics only.
     #[n(2)]
     gone: u64,
     #[n(3)]
     newest_gone: Position,
 }
 
-/// A topic that is gone.
+/// The counters of a deleted topic.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 struct Gone {
     #[n(0)]
@@ -60,13 +61,13 @@ fn losses(view: View<'_>) -> Losses {
     })
 }
 
-/// The number of the newest loss: who has heard up to there has heard of all.
+/// Returns the number of the newest loss. A reader that has seen this number has seen all losses.
 #[must_use]
 pub fn heard(view: View<'_>) -> u64 {
     losses(view).count
 }
 
-/// Give the losses of one topic their number, after its oldest messages were taken.
+/// Assigns the next loss number to a topic, if retention has just removed some of its messages.
 pub(super) fn number(txn: &mut Txn<'_>, log: &mut Log) {
     if log.lost != Some(0) {
         return;
@@ -81,12 +82,12 @@ pub(super) fn number(txn: &mut Txn<'_>, log: &mut Log) {
     txn.delete(&whole(FLOOR, &[]), Cause::Command);
 }
 
-/// Remember a topic that is gone.
+/// Writes the tombstone of a deleted topic. If its bucket is full, the oldest one is merged into the watermark.
 pub(super) fn remember(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &Log) {
     let log = Log { born: None, sweeps: None, ..log.clone() };
     let mut bucket = bucket(txn.view(), topic.name);
     let known = bucket.iter().position(|gone| *gone.name == *topic.name);
-    // A topic that nobody has published to is as good as unknown if such a one begins behind it.
+    // A topic without publishes needs no tombstone if a topic without one would start at or after its last seq.
     let is_new = log.last_seq > mark(txn.view()).seq || log.floor_revision > Revision(0);
     if known.map_or(!is_new, |known| bucket[known].log == log) {
         return;
@@ -101,7 +102,7 @@ pub(super) fn remember(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &Log) {
         bucket.remove(known);
     } else if bucket.len() == OF_BUCKET {
         let Gone { name, log } = bucket.remove(0);
-        // One that lives again knows more than this.
+        // If the topic exists again, its own counters are newer than this tombstone.
         if Topic::new(&name).log(txn.view()).is_none() {
             let Mark { seq, revision, lost } = mark(txn.view());
             let (seq, revision) = (seq.max(log.last_seq), revision.max(log.floor_revision));
@@ -113,7 +114,7 @@ pub(super) fn remember(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &Log) {
     put(txn, whole(GONE, &[folded(topic.name)]), &bucket);
 }
 
-/// The counters of a topic when it was last there.
+/// Returns the counters that a topic had when it was deleted.
 pub(super) fn remembered(view: View<'_>, name: &str) -> Option<Log> {
     bucket(view, name).into_iter().find(|gone| *gone.name == *name).map(|gone| gone.log)
 }
@@ -122,7 +123,7 @@ fn bucket(view: View<'_>, name: &str) -> Vec<Gone> {
     view.get(&whole(GONE, &[folded(name)])).map(|record| decoded(&record.value)).unwrap_or_default()
 }
 
-/// A name as one byte: FNV-1a, folded.
+/// Hashes a name to one byte by XOR-folding FNV-1a.
 pub(super) fn folded(name: &str) -> u8 {
     let hash =
         name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
@@ -130,8 +131,9 @@ pub(super) fn folded(name: &str) -> u8 {
     hash.to_be_bytes().into_iter().fold(0, |folded, byte| folded ^ byte)
 }
 
-/// What was lost behind a place since somebody heard of losses up to `heard` (0: of none), as first and last position:
-/// seqs of a topic, revisions of a pattern. With a filter, only messages whose key it covers are missed.
+/// Returns the gap of a reader at `after` that has seen the losses up to the number `heard` (0 for none). The gap is a
+/// first and a last position: seqs for a topic, and revisions for a pattern. With a filter, only messages whose keys
+/// match it count.
 #[must_use]
 pub fn lost(
     view: View<'_>,
@@ -142,13 +144,13 @@ pub fn lost(
 ) -> Option<(u64, u64)> {
     if subject::is_pattern(subject) {
         let newest = of_pattern(view, subject, filter, after, heard)?.0;
-        // If a part of a revision was read, it is the rest of it.
+        // If the reader is in the middle of a revision, the gap covers the rest of that revision.
         return Some((after.revision.0.min(newest - 1), newest));
     }
     let topic = Topic::new(subject);
     let log = topic.log(view).unwrap_or_else(|| topic.born(view));
     if log.floor_revision == Revision(0) {
-        // Nobody remembers its former life. Who has read of that may miss something; who has read nothing does not.
+        // There is no tombstone. A reader of an earlier incarnation may have missed messages, but a new reader has not.
         let known = heard == 0 && after.seq > 0 && after.seq < log.floor;
         return known.then_some((after.seq, log.floor));
     }
@@ -156,13 +158,13 @@ pub fn lost(
     Some((after.seq, newest.seq))
 }
 
-/// Two losses told as one.
+/// Merges two gaps into one that covers both.
 pub(super) fn together(one: Option<(u64, u64)>, other: Option<(u64, u64)>) -> Option<(u64, u64)> {
     let (one, other) = (one.or(other)?, other.or(one)?);
     Some((one.0.min(other.0), one.1.max(other.1)))
 }
 
-/// The newest message that a topic lost ahead of a reader, since he heard.
+/// Returns the newest message ahead of a reader that a topic lost after the loss number `heard`.
 fn of_topic(
     view: View<'_>,
     topic: &Topic<'_>,
@@ -181,7 +183,7 @@ fn of_topic(
     }
 }
 
-/// The revision of the newest message that the topics of a pattern lost ahead of a reader, since he heard.
+/// Returns the revision of the newest message ahead of a reader that a pattern's topics lost after the loss `heard`.
 fn of_pattern(
     view: View<'_>,
     pattern: &str,
@@ -212,7 +214,7 @@ fn of_pattern(
             let bucket: Vec<Gone> = decoded(&record.value);
             newest = newest.max(bucket.iter().filter_map(|gone| of(&gone.name, &gone.log)).max());
         }
-        // Which topics these were is not known any more.
+        // The watermark does not record which topics it covers, so any of them may match.
         let Mark { revision, lost, .. } = mark(view);
         let is_news = revision > after.revision && lost.unwrap_or(UNNUMBERED) > heard;
         newest = newest.max(is_news.then_some(revision));

@@ -1,8 +1,8 @@
-//! Which keys the lost messages of a topic had, for the sake of subscriptions with a filter.
+//! Records the keys of a topic's lost messages, so that a subscription with a filter is only told about relevant gaps.
 //!
-//! Nothing is written as long as no subscription has one. [`BUCKETS`] × [`OF_BUCKET`] keys of a topic are remembered, those
-//! lost last; of the rest it is only known where the newest lay, and it may have had any key. Of a topic that is gone
-//! there is one row, with fewer, as long as the topic is remembered.
+//! Nothing is recorded until some subscription has a filter. A topic remembers its [`BUCKETS`] × [`KEYS_PER_BUCKET`]
+//! most recently lost keys. For all others, only the newest position is kept, and it is assumed to match any filter. A
+//! deleted topic keeps a single row with fewer keys, for as long as it has a tombstone.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -14,18 +14,19 @@ use super::log::{Log, Position, Topic, decoded, put, put_number, whole};
 use super::{FAMILY, losses, subject};
 use crate::names;
 
-/// Under the empty name: there are subscriptions with a filter.
+/// The tag of the global key that exists once any subscription has had a filter.
 const FILTERS: u8 = b'i';
-/// Under the empty name, too, and then by topic: a topic that is gone has no keys.
+/// The tag of the lost keys. They are stored under the empty name and then by topic, because a deleted topic has no
+/// keys.
 const LOST_KEYS: u8 = b'd';
 const BUCKETS: u8 = 64;
 const OF_BUCKET: usize = 16;
-/// Behind the buckets: of former lives of the topic.
+/// The extra bucket that holds the lost keys of a topic's earlier incarnations.
 const FORMER: u8 = BUCKETS;
-/// Of that row.
+/// Maximum size of that bucket, in bytes.
 const FORMER_BYTES: usize = 4_096;
 
-/// The newest lost message of a key.
+/// The newest lost message with a given key.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 struct LostKey {
     #[n(0)]
@@ -37,13 +38,13 @@ struct LostKey {
 }
 
 impl LostKey {
-    /// About what it takes in its row.
+    /// Estimates the encoded size of this entry, in bytes.
     fn size(&self) -> usize {
         self.key.len() + 24
     }
 }
 
-/// The newest lost messages whose keys are not remembered.
+/// The newest position and loss number among the lost messages whose keys are not recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Nameless {
     #[n(0)]
@@ -58,7 +59,7 @@ impl Nameless {
     }
 }
 
-/// From now on there are subscriptions with a filter.
+/// Starts to record lost keys, because a subscription has a filter.
 pub(super) fn begin(txn: &mut Txn<'_>) {
     let key = whole(FILTERS, &[]);
     if txn.get(&key).is_none() {
@@ -66,7 +67,7 @@ pub(super) fn begin(txn: &mut Txn<'_>) {
     }
 }
 
-/// Retention took a message.
+/// Records the key of a message that retention removed.
 pub(super) fn lose(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, key: Option<&str>, place: Position) {
     if txn.get(&whole(FILTERS, &[])).is_none() {
         return;
@@ -84,7 +85,7 @@ pub(super) fn lose(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, key: Opt
     put(txn, row, &lost);
 }
 
-/// A topic is gone: what was lost last stays in one row.
+/// Compacts a deleted topic's most recently lost keys into one row.
 pub(super) fn fold(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log) {
     let Some(nameless) = &mut log.nameless else { return };
     let rows = txn.view().scan(FAMILY, row(topic.name, &[]).name());
@@ -98,7 +99,7 @@ pub(super) fn fold(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log) {
     }
     lost.sort_by_key(|lost| Reverse((lost.number, lost.place)));
     let mut keys = BTreeSet::new();
-    // An older loss of the same key says nothing.
+    // Keep only the newest loss of each key.
     lost.retain(|lost| keys.insert(lost.key.clone()));
     let mut bytes = 0;
     lost.retain(|lost| {
@@ -111,13 +112,13 @@ pub(super) fn fold(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log) {
     put(txn, row(topic.name, &[FORMER]), &lost);
 }
 
-/// A topic that is gone is not remembered any more.
+/// Deletes a topic's lost keys when its tombstone is evicted.
 pub(super) fn forget(txn: &mut Txn<'_>, topic: &str) {
     txn.delete(&row(topic, &[FORMER]), Cause::Command);
 }
 
-/// The newest lost message of a topic that is ahead of a reader, was lost after the loss `heard`, and may have had a key
-/// that the filter covers.
+/// Returns the newest lost message of a topic that is ahead of a reader, was lost after the loss number `heard`, and
+/// may have had a key that matches the filter.
 pub(super) fn newest(
     view: View<'_>,
     topic: &Topic<'_>,

@@ -1,4 +1,4 @@
-//! What topics are asked, and what they answer.
+//! The operations, outcomes and rejections of topics.
 
 use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
 use minicbor::{Decode, Encode};
@@ -9,13 +9,13 @@ use super::{Dead, Name, Receipt, Receive, Received, Retention, Settings, Settle,
 pub enum Operation {
     #[n(0)]
     Publish(#[n(0)] Publish),
-    /// Replace the settings of a topic; `None` goes back to the default ones.
+    /// Replaces a topic's settings. `None` restores the defaults.
     #[n(1)]
     Configure(#[n(0)] Box<str>, #[n(1)] Option<Retention>),
-    /// Forget a topic with its messages and subscriptions, a slice an entry: repeat while there is more.
+    /// Deletes one batch of a topic's messages and subscriptions. Repeat it while the outcome reports more.
     #[n(2)]
     Delete(#[n(0)] Box<str>),
-    /// Make a durable subscription, or change the settings of one.
+    /// Creates a durable subscription, or changes the settings of an existing one.
     #[n(3)]
     Subscribe(#[n(0)] Name, #[n(1)] Settings, #[n(2)] Start),
     #[n(4)]
@@ -26,50 +26,51 @@ pub enum Operation {
     Settle(#[n(0)] Name, #[n(1)] Vec<Receipt>, #[n(2)] Settle),
     #[n(7)]
     Seek(#[n(0)] Name, #[n(1)] Start),
-    /// For transactions: a stale receipt is refused. From level 4.
+    /// Acknowledges one delivery, and rejects a stale receipt. For transactions. Requires feature level 4.
     #[n(8)]
     Ack(#[n(0)] Name, #[n(1)] Receipt),
 }
 
-/// Messages for one topic: all or none, one after the other.
+/// Messages for one topic, which are appended atomically and consecutively.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Publish {
     #[n(0)]
     pub topic: Box<str>,
-    /// 1..=[`BATCH`] of them, together at most [`BATCH_BYTES`].
+    /// 1..=[`MAX_PUBLISH_BATCH`] messages, with a total size of at most [`MAX_PUBLISH_BYTES`].
     #[n(1)]
     pub messages: Vec<Draft>,
-    /// Only if this is the seq of the newest message, kept or not; 0 also if there was none since the topic is there.
+    /// If set, this must be the seq of the newest message, retained or not. 0 also matches a topic that has had no
+    /// publish since it was created.
     #[n(2)]
     pub expect_last_seq: Option<u64>,
 }
 
-/// A message before it has a place.
+/// A message to publish.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Draft {
-    /// What the message is about, for `max_per_key` and filters: 1..=512 bytes.
+    /// The message key, used by `max_per_key` and by filters: 1..=512 bytes.
     #[n(0)]
     pub key: Option<Box<str>>,
     #[n(1)]
     pub ttl: Option<Millis>,
-    /// At most 4 KiB together.
+    /// At most 4 KiB in total.
     #[n(2)]
     pub headers: Vec<(Box<str>, Box<str>)>,
     #[n(3)]
     pub content_type: ContentType,
     #[n(4)]
     pub body: Value,
-    /// Never from outside: the message was given up by a subscription.
+    /// Set if a subscription dead-lettered the message. Clients cannot set it.
     #[n(5)]
     pub dead: Option<Dead>,
 }
 
-/// A message as a topic keeps it; its revision and content type are those of its key.
+/// A stored message. Its revision and content type are on the key's record.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Message {
     #[n(0)]
     pub time: Timestamp,
-    /// Of its publish within the revision.
+    /// The number of its publish within the revision.
     #[n(1)]
     pub number: u64,
     #[n(2)]
@@ -86,57 +87,57 @@ pub struct Message {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// First and last seq; the revision is that of the entry.
+    /// The first and last seq of the published messages. Their revision is that of the entry.
     #[n(0)]
     Published(#[n(0)] u64, #[n(1)] u64),
-    /// Whether the topic had no settings before, and what they are now.
+    /// Whether the topic had no settings before, and its current settings.
     #[n(1)]
     Configured(#[n(0)] bool, #[n(1)] Retention),
-    /// Messages and subscriptions that went, and whether there are more.
+    /// The numbers of deleted messages and subscriptions, and whether there are more.
     #[n(2)]
     Deleted(#[n(0)] u64, #[n(1)] u64, #[n(2)] bool),
-    /// Whether it is new, and how it is now.
+    /// Whether the subscription is new, and its current state.
     #[n(3)]
     Subscribed(#[n(0)] bool, #[n(1)] Subscription),
     #[n(4)]
     Unsubscribed,
     #[n(5)]
     Received(#[n(0)] Received),
-    /// For each receipt, whether it was of a current delivery.
+    /// Whether each receipt referred to a current delivery and, for a renewal, the visibility timeout.
     #[n(6)]
     Settled(#[n(0)] Vec<bool>, #[n(1)] Option<Millis>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Refusal {
-    /// Not a name of a topic, or not a pattern.
+    /// The name is not a valid topic name or pattern.
     #[n(0)]
     NoSubject(#[n(0)] Box<str>),
-    /// `expect_last_seq`: the actual one.
+    /// `expect_last_seq` did not match. Contains the actual seq.
     #[n(1)]
     LastSeq(#[n(0)] u64),
-    /// Messages and bytes there would be.
+    /// The publish exceeds the retention limits. Contains the numbers of messages and bytes that it would result in.
     #[n(2)]
     Full(#[n(0)] u64, #[n(1)] u64),
     #[n(3)]
     NoTopic,
     #[n(4)]
     NoSubscription,
-    /// An exclusive subscription has this consumer, since this revision.
+    /// The exclusive subscription already has a consumer. Contains its session and the revision at which it started.
     #[n(5)]
     Consumed(#[n(0)] SessionId, #[n(1)] Revision),
-    /// An exclusive subscription is received from with a session.
+    /// Receiving from an exclusive subscription requires a session.
     #[n(6)]
     NeedsSession,
-    /// So many deliveries are unsettled that no more are handed out.
+    /// The subscription has the maximum number of unsettled deliveries.
     #[n(7)]
     TooManyInFlight(#[n(0)] u64),
     #[n(8)]
     TooManySubscriptions(#[n(0)] u64),
-    /// More in one publish than the topic keeps at all.
+    /// The publish alone is larger than the topic's retention limits.
     #[n(9)]
     TooLarge,
-    /// The receipt is not of a current delivery.
+    /// The receipt does not refer to a current delivery.
     #[n(10)]
     Stale,
 }

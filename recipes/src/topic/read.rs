@@ -1,4 +1,4 @@
-//! Reading messages: what is ahead of a place, where places are, what was lost before them.
+//! Read-only access to topics: scans the messages after a position, and finds positions to start from.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::log::{self, Log, MESSAGE, Position, Topic, Turn, decoded};
 use super::{FAMILY, Message, Retention, subject, subscription};
 use crate::names;
 
-/// A message where it lies.
+/// A message with its topic and position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     pub topic: Arc<str>,
@@ -19,42 +19,42 @@ pub struct Found {
     pub message: Message,
 }
 
-/// How much to look for.
+/// The limits of one scan.
 #[derive(Debug, Clone, Copy)]
 pub struct Reach {
     pub messages: usize,
-    /// Of bodies; the first message is always taken.
+    /// Maximum total size of the returned messages. The first message is always returned.
     pub bytes: usize,
-    /// Messages and publishes looked at, taken or not.
+    /// Maximum number of messages and publishes to examine, whether or not they are returned.
     pub looks: usize,
-    /// Do not stop within a revision, whatever the other bounds say.
+    /// If true, the scan does not stop within a revision, even if that exceeds the other limits.
     pub whole: bool,
 }
 
-/// What is ahead of a place.
+/// The result of a scan.
 #[derive(Debug)]
 pub struct Ahead {
     pub found: Vec<Found>,
-    /// All up to here was looked at.
+    /// Everything up to this position has been scanned.
     pub upto: Position,
-    /// Messages and publishes looked at.
+    /// The number of messages and publishes that were examined.
     pub looked: usize,
-    /// Nothing more is there now.
+    /// Whether the scan reached the current end.
     pub end: bool,
 }
 
-/// What a topic looks like from outside.
+/// The result of reading a topic or pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
     /// `None` for a pattern, and for a name that has only subscriptions.
     pub log: Option<Log>,
     pub retention: Option<Retention>,
-    /// The oldest message kept: seq and time.
+    /// The seq and publish time of the oldest retained message.
     pub first: Option<(u64, Timestamp)>,
     pub subscriptions: u64,
 }
 
-/// What can be known of a message without copying it.
+/// The fields of a message that can be decoded without copying its body.
 #[derive(Debug, Decode)]
 pub(super) struct Head<'b> {
     #[n(0)]
@@ -69,14 +69,15 @@ pub(super) struct Head<'b> {
     pub dead: Option<Dead>,
 }
 
-/// Messages that a subject covers, behind a place, in order: in one topic by seq, over several by the one order of
-/// all topics. Messages whose ttl is over are not there.
+/// Returns a subject's messages after a position: by seq for one topic, and in the order over all topics for a pattern.
+/// Messages whose TTL has ended are skipped.
 #[must_use]
 pub fn ahead(view: View<'_>, subject: &str, after: Position, reach: Reach) -> Ahead {
     gather(view, subject, after, reach, |_| true, Message::bytes)
 }
 
-/// The same, of messages that `wanted` takes. Only bodies count as bytes: the state of a subscription depends on that.
+/// Like [`read_after`], but only for messages that `wanted` accepts. Only bodies count towards the byte limit. That
+/// must not change, because the replicated state of subscriptions depends on it.
 pub(super) fn matching(
     view: View<'_>,
     subject: &str,
@@ -117,14 +118,14 @@ fn gather(
     Ahead { found, upto, looked, end }
 }
 
-/// How far a walk came.
+/// How far a scan got.
 pub(super) struct Walked {
     pub upto: Position,
     pub looked: usize,
     pub end: bool,
 }
 
-/// Visit the messages ahead of a place. `take` answers how many bytes of a message it takes, `None` if it passes it over.
+/// Visits the messages after a position. `take` returns how many bytes a message counts, or `None` to skip it.
 pub(super) fn walk(
     view: View<'_>,
     subject: &str,
@@ -178,7 +179,7 @@ struct Walking<F> {
 }
 
 impl<F: FnMut(&Arc<str>, Position, &Record, &Head<'_>) -> Option<usize>> Walking<F> {
-    /// Whether there is reach for what lies at a place.
+    /// Returns whether the limits allow the scan to continue with something at the revision `next`.
     fn goes_on(&self, next: Revision) -> bool {
         if self.reach.whole && next == self.walked.upto.revision {
             return true;
@@ -188,7 +189,7 @@ impl<F: FnMut(&Arc<str>, Position, &Record, &Head<'_>) -> Option<usize>> Walking
             && self.bytes < self.reach.bytes
     }
 
-    /// Look at a message; false if it is out of reach.
+    /// Visits one message. Returns false if a limit has been reached.
     fn look(&mut self, topic: &Arc<str>, seq: u64, record: &Record) -> bool {
         if !self.goes_on(record.mod_revision) {
             return false;
@@ -213,7 +214,7 @@ impl<F: FnMut(&Arc<str>, Position, &Record, &Head<'_>) -> Option<usize>> Walking
     }
 }
 
-/// One message of a topic, and how it lies.
+/// Returns one message of a topic, with its position.
 #[must_use]
 pub fn message(view: View<'_>, topic: &str, seq: u64) -> Option<Found> {
     let record = Topic::new(topic).message(view, seq)?;
@@ -222,7 +223,7 @@ pub fn message(view: View<'_>, topic: &str, seq: u64) -> Option<Found> {
     Some(Found { topic: topic.into(), place, content_type: record.content_type.clone(), message })
 }
 
-/// Behind all that a subject covers now.
+/// Returns the position after all current messages of a subject.
 #[must_use]
 pub fn newest(view: View<'_>, subject: &str) -> Position {
     if subject::is_pattern(subject) {
@@ -232,7 +233,7 @@ pub fn newest(view: View<'_>, subject: &str) -> Position {
     Position::after_seq(topic.log(view).unwrap_or_else(|| topic.born(view)).last_seq)
 }
 
-/// If a seq of a topic is one that a restore has lost: the last one before it that it has kept.
+/// If `seq` was lost in a restore, returns the last seq before it that the restore kept.
 #[must_use]
 pub fn kept_before(view: View<'_>, topic: &str, seq: u64) -> Option<u64> {
     let topic = Topic::new(topic);
@@ -241,7 +242,7 @@ pub fn kept_before(view: View<'_>, topic: &str, seq: u64) -> Option<u64> {
     leaps.find(|(kept, epoch)| *kept < seq && epoch.follows(Revision(seq))).map(|(kept, _)| kept)
 }
 
-/// Before all that a subject covers and is kept.
+/// Returns the position before all retained messages of a subject.
 #[must_use]
 pub fn oldest(view: View<'_>, subject: &str) -> Position {
     if subject::is_pattern(subject) {
@@ -256,12 +257,11 @@ fn before_first(view: View<'_>) -> Revision {
     first.map_or(view.revision(), |(turn, _)| Revision(turn.revision.0.saturating_sub(1)))
 }
 
-/// Just before the newest message that a subject covers; behind everything if there is none. Over several topics this
-/// costs the publishes behind that message: it looks at no more than `looks` of them, before `before`. `Err`: nothing was
-/// found, and it goes on before there.
+/// Returns the position just before a subject's newest message, or the end if it has none. For a pattern, this scans
+/// backwards from `before` through at most `looks` publishes.
 ///
 /// # Errors
-/// See above.
+/// Returns the position from which to continue if the scanned publishes contain no match.
 pub fn before_last(
     view: View<'_>,
     subject: &str,
@@ -284,7 +284,7 @@ pub fn before_last(
     last.map_or_else(|| Ok(newest(view, subject)), Err)
 }
 
-/// Just before the first message published at a time or later.
+/// Returns the position just before the first message that was published at or after `time`.
 #[must_use]
 pub fn before_time(view: View<'_>, subject: &str, time: Timestamp) -> Position {
     if subject::is_pattern(subject) {
@@ -302,7 +302,8 @@ pub fn before_time(view: View<'_>, subject: &str, time: Timestamp) -> Position {
     Position::after_seq(first_at(log.floor + 1, log.last_seq + 1, time, published) - 1)
 }
 
-/// The first number in `low..=high` whose time, or that of what follows it, is not before `time`. Times never fall.
+/// Finds by binary search the first number in `low..=high` whose time is not before `time`. `of` returns the time of a
+/// number or of the next existing one, and must not decrease.
 fn first_at(mut low: u64, mut high: u64, time: Timestamp, of: impl Fn(u64) -> Option<Timestamp>) -> u64 {
     while low < high {
         let middle = low + (high - low) / 2;
@@ -311,13 +312,13 @@ fn first_at(mut low: u64, mut high: u64, time: Timestamp, of: impl Fn(u64) -> Op
     low
 }
 
-/// The bounds that were set for a topic.
+/// Returns a topic's retention settings, if any were set.
 #[must_use]
 pub fn bounds(view: View<'_>, topic: &str) -> Option<Retention> {
     Topic::new(topic).retention(view)
 }
 
-/// A topic, or a pattern with subscriptions; `None` if it has neither message, nor settings, nor subscription.
+/// Reads a topic, or a pattern with subscriptions. Returns `None` if it has no messages, settings or subscriptions.
 #[must_use]
 pub fn read(view: View<'_>, subject: &str) -> Option<Shown> {
     let topic = Topic::new(subject);
@@ -333,18 +334,18 @@ pub fn read(view: View<'_>, subject: &str) -> Option<Shown> {
     })
 }
 
-/// Topics, and patterns with subscriptions, whose names start with `prefix`, behind `after`, at most `limit`.
+/// Lists up to `limit` topics, and patterns with subscriptions, that start with `prefix` and sort after `after`.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     let more = usize::from(prefix.is_empty() && after.is_none());
     let mut found = names::list(view, FAMILY, prefix, after, limit.saturating_add(more));
-    // What belongs to no topic lies under the empty name.
+    // The empty name holds the keys that span all topics.
     found.retain(|name| !name.is_empty());
     found.truncate(limit);
     found
 }
 
-/// What to watch to learn of new messages that a subject covers.
+/// Selects the keys to watch for new messages of a subject.
 #[must_use]
 pub fn messages(subject: &str) -> Selection {
     Selection::Prefix(if subject::is_pattern(subject) {

@@ -1,4 +1,4 @@
-//! Handing out: first what came back, then what is new.
+//! Handles a receive from a subscription. Requeued messages are delivered first, and then new ones.
 
 use coracle_store::command::Attach;
 use coracle_store::limits::HOLDS;
@@ -13,11 +13,11 @@ use super::subscription::{IN_FLIGHT_MAX, Mode, Name, Subscription};
 use super::{FAMILY, Outcome, Refusal, former, losses, subject};
 use crate::{bounded, row, timer};
 
-/// Bodies of one receive, unless one alone is larger.
+/// A receive stops after the message that brings the total size of the bodies to this many bytes.
 const BODIES: usize = 1024 * 1024;
-/// Messages and publishes that one receive looks at.
+/// Maximum number of messages and publishes that one receive scans.
 const LOOKS: usize = 1_024;
-/// An idle receiver is noted so often.
+/// How often `last_read` is updated for a receiver that finds nothing.
 const READ: Millis = Millis(60_000);
 
 pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, StoreRefusal> {
@@ -33,7 +33,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
     let before = subscription.clone();
     let mut acked = Vec::new();
     if txn.level() >= Level::TWO {
-        // First, for it makes room in the session.
+        // Acknowledge first, because that frees capacity in the session.
         acked = acknowledged(txn, &subscriber, &mut subscription, acks);
     }
     let mut receiving = Receiving { subscriber, session: txn.attach(attach, None)?, until: None, kept: !ack };
@@ -72,14 +72,14 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
     Ok(Outcome::Received(Received { deliveries, acks: acked, more, gap, session: receiving.session }))
 }
 
-/// Write down what has changed, and now and then that somebody reads.
+/// Writes the subscription if it has changed, or if `last_read` is due for an update.
 fn note(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>, before: &Subscription, mut now: Subscription) {
     if txn.level() >= Level::TWO {
         let read = before.last_read.unwrap_or(before.created);
         if now == *before && read.after(READ) > txn.now() {
             return;
         }
-        // What was lost behind the cursor has just been looked at.
+        // This receive has just checked for losses after the cursor.
         (now.heard, now.last_read) = (Some(losses::heard(txn.view())), Some(txn.now()));
     }
     if now != *before {
@@ -100,12 +100,12 @@ struct Receiving<'n> {
     subscriber: Subscriber<'n>,
     session: Option<SessionId>,
     until: Option<Timestamp>,
-    /// To be acknowledged.
+    /// Whether the deliveries must be acknowledged. False for at-most-once delivery.
     kept: bool,
 }
 
 impl Receiving<'_> {
-    /// Of an exclusive subscription: be the one consumer, or be refused.
+    /// Makes this session the consumer of an exclusive subscription, or rejects the receive if another is.
     fn become_consumer(&self, txn: &mut Txn<'_>, subscription: &Subscription) -> Result<(), StoreRefusal> {
         if subscription.settings.mode == Mode::Shared {
             return Ok(());
@@ -122,13 +122,13 @@ impl Receiving<'_> {
         }
     }
 
-    /// How much the session can still hold.
+    /// Returns how many more keys can be attached to the session.
     fn hands(&self, txn: &Txn<'_>) -> usize {
         let Some(session) = self.session.filter(|_| self.kept) else { return usize::MAX };
         HOLDS.saturating_sub(txn.view().attached(session).count())
     }
 
-    /// Hand out again what came back.
+    /// Delivers up to `max` requeued messages again.
     fn again(
         &self,
         txn: &mut Txn<'_>,
@@ -186,7 +186,7 @@ impl Receiving<'_> {
     }
 }
 
-/// Tell of a loss once.
+/// Returns the gap to report, if any, and marks it so that it is reported only once.
 fn told(txn: &Txn<'_>, name: &Name, subscription: &mut Subscription) -> Option<(u64, u64)> {
     if txn.level() < Level::TWO {
         return former::told(txn, name, subscription);
@@ -194,7 +194,7 @@ fn told(txn: &Txn<'_>, name: &Name, subscription: &mut Subscription) -> Option<(
     let (heard, filter) = (subscription.heard, subscription.settings.filter.as_deref());
     let (after, known) = (subscription.cursor, heard.unwrap_or_default());
     let ahead = losses::lost(txn.view(), &name.subject, filter, after, known);
-    // Who was told before losses had numbers knows a position.
+    // A subscription that was notified before losses were numbered has only a position.
     let ahead = ahead.filter(|(_, to)| heard.is_some() || *to > subscription.gap_told);
     let told = if subject::is_pattern(&name.subject) { 0 } else { subscription.gap_told };
     let ahead = ahead.map(|(from, to)| (from.max(told), to));

@@ -1,4 +1,4 @@
-//! How long messages are kept: bounds of a topic, kept by each publish and by timers.
+//! Enforces a topic's retention limits, on each publish and with timers. Also dispatches all topic timers.
 
 use std::collections::BTreeSet;
 
@@ -11,39 +11,39 @@ use super::subscriber::Subscriber;
 use super::{Draft, FAMILY, Message, Refusal, burial, delivery};
 use crate::{encoded, timer};
 
-/// Messages taken out by one timer.
+/// Maximum number of messages that one timer removes.
 const SLICE: usize = 1_024;
-/// Most that `max_per_key` may ask for: each publish counts them.
+/// The maximum value of `max_per_key`. It is small because each publish counts a key's messages.
 pub const PER_KEY: u64 = 100;
 
-/// What a topic keeps. `None` is no bound.
+/// The limits on the messages that a topic retains. `None` means unlimited.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Retention {
     #[n(0)]
     pub max_age: Option<Millis>,
-    /// Of the sizes of the messages: body, key and headers, and [`super::MESSAGE_OVERHEAD`] each.
+    /// A limit on the total size. Each message counts its body, key and headers, plus [`super::MESSAGE_OVERHEAD`].
     #[n(1)]
     pub max_bytes: Option<u64>,
     #[n(2)]
     pub max_messages: Option<u64>,
-    /// Of each key, 1..=[`PER_KEY`]: 1 makes the topic a table of current values.
+    /// A limit for each message key: 1..=[`MAX_PER_KEY`]. With 1, the topic is a table of current values.
     #[n(3)]
     pub max_per_key: Option<u64>,
     #[n(4)]
     pub overflow: Overflow,
 }
 
-/// What a publish beyond `max_bytes` or `max_messages` does.
+/// What happens when a publish exceeds `max_bytes` or `max_messages`.
 ///
-/// Not the type of [queues](crate::queue::Overflow): that has the other default, and the opposite numbers in the log.
+/// [Queues](crate::queue::Overflow) have a separate type, with the other default and the opposite numbers in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Overflow {
-    /// The oldest messages make room.
+    /// The oldest messages are removed.
     #[default]
     #[n(0)]
     DropOldest,
-    /// It is refused.
+    /// The publish is rejected.
     #[n(1)]
     Reject,
 }
@@ -60,31 +60,31 @@ impl Default for Retention {
     }
 }
 
-/// What the timers of the family say.
+/// The payload of a topic timer.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Alarm {
-    /// The oldest message of a topic is too old.
+    /// The oldest message of a topic has reached `max_age`.
     #[n(0)]
     Age(#[n(0)] Box<str>),
-    /// The ttl of one message is over.
+    /// The TTL of one message has ended.
     #[n(1)]
     Message(#[n(0)] Box<str>, #[n(1)] u64),
-    /// Go on to keep no more than `max_per_key` of each key, behind this place.
+    /// Continues to enforce `max_per_key`, after this cursor in the key index.
     #[n(2)]
     Sweep(#[n(0)] Box<str>, #[n(1)] ByteVec),
-    /// Go on to keep the bounds of count and bytes, which were made smaller.
+    /// Continues to enforce count and size limits that were lowered.
     #[n(3)]
     Shrink(#[n(0)] Box<str>),
-    /// A delivery was not acknowledged in time, or its delay is over: subject, subscription, place.
+    /// A delivery's visibility timeout or delay has ended. The fields are the subject, subscription and position.
     #[n(4)]
     Delivery(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] Position),
-    /// The same of a life of the subscription that has a number.
+    /// The same as `Delivery`, for a numbered incarnation of the subscription.
     #[n(5)]
     DeliveryOf(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] Position, #[n(3)] u64),
-    /// Go on to forget the deliveries of a life of a subscription.
+    /// Continues to delete the deliveries of an incarnation of a subscription.
     #[n(6)]
     Forget(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] Option<u64>),
-    /// Go on to bury what a subscription has given up.
+    /// Continues to publish a subscription's pending dead letters.
     #[n(7)]
     Bury(#[n(0)] Box<str>, #[n(1)] Box<str>),
 }
@@ -96,7 +96,7 @@ impl Alarm {
 }
 
 impl Retention {
-    /// Whether a publish of so many messages and bytes could be kept, if it were alone.
+    /// Returns whether a publish of this many messages and bytes would fit into an empty topic.
     pub(super) fn admits(&self, messages: usize, bytes: u64) -> bool {
         self.max_messages.is_none_or(|most| messages as u64 <= most)
             && self.max_bytes.is_none_or(|most| bytes <= most)
@@ -108,8 +108,8 @@ impl Retention {
     }
 }
 
-/// After messages were appended: keep the bounds. What goes is no more than what came, so the work is that of the
-/// publish; what a smaller bound left over goes by its own timer.
+/// Enforces the limits after an append. The amount removed is bounded by the amount added, so the cost is proportional
+/// to the publish. Any excess from a lowered limit is removed by a separate timer.
 pub(super) fn enforce(
     txn: &mut Txn<'_>,
     topic: &Topic<'_>,
@@ -121,10 +121,10 @@ pub(super) fn enforce(
         supersede(txn, topic, log, retention, key);
     }
     if log.sweeps.is_some() && retention.overflow == Overflow::DropOldest {
-        // What is superseded goes first, and then what is too much.
+        // Superseded messages are removed first. The sweep enforces the other limits when it finishes.
         return Ok(());
     }
-    // The smallest message counts its overhead.
+    // Every message counts at least its overhead, which bounds the number of removals.
     for _ in 0..=came.bytes / MESSAGE_OVERHEAD as u64 {
         if !retention.exceeded(log) {
             break;
@@ -137,7 +137,7 @@ pub(super) fn enforce(
     Ok(())
 }
 
-/// What a publish adds.
+/// The keys and the total size of a publish.
 pub(super) struct Came {
     keys: BTreeSet<Box<str>>,
     bytes: u64,
@@ -150,7 +150,7 @@ impl Came {
     }
 }
 
-/// After the bounds changed: begin to keep them. What is superseded goes first: it is no loss.
+/// Starts to enforce changed limits. Superseded messages are removed first, because they do not count as lost.
 pub(super) fn changed(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Retention) {
     if let Some(at) = log.alarm.take() {
         timer::clear(txn, at, FAMILY, &Alarm::Age(topic.name.into()).encode());
@@ -166,7 +166,8 @@ pub(super) fn changed(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, reten
     }
 }
 
-/// Have the timer of the oldest message set, if age is bounded. One that is set already may come early, never late.
+/// Sets the age timer for the oldest message, if there is a `max_age`. An existing timer may fire early, but never
+/// late.
 pub(super) fn rearm(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Retention) {
     let what = Alarm::Age(topic.name.into()).encode();
     if log.count == 0 {
@@ -182,7 +183,7 @@ pub(super) fn rearm(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retenti
     }
 }
 
-/// A timer ran out.
+/// Handles one of the topic timers.
 pub(super) fn due(txn: &mut Txn<'_>, what: &[u8]) {
     let alarm = minicbor::decode(what).expect("only topics set their timers");
     let name = match &alarm {
@@ -222,12 +223,12 @@ pub(super) fn due(txn: &mut Txn<'_>, what: &[u8]) {
     topic.settle(txn, log);
 }
 
-/// In an entry of its own: what is left over must not all go in this one.
+/// Returns a deadline just after now, so that the remaining work runs in a separate entry.
 pub(super) fn soon(txn: &Txn<'_>) -> Timestamp {
     txn.now().after(Millis(1))
 }
 
-/// When the oldest message is too old.
+/// Returns when the oldest message reaches `max_age`.
 fn too_old(txn: &Txn<'_>, topic: &Topic<'_>, log: &Log, retention: &Retention) -> Option<Timestamp> {
     let max_age = retention.max_age?;
     let (_, oldest) = topic.from(txn.view(), log.floor + 1).next()?;
@@ -243,7 +244,7 @@ fn shrink(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Reten
     timer::set(txn, soon(txn), FAMILY, &Alarm::Shrink(topic.name.into()).encode());
 }
 
-/// Keep no more of a key than may be. What newer values of its key supersede is no loss: it makes no gap.
+/// Enforces `max_per_key` for one key. Superseded messages are not lost, and cause no gap.
 fn supersede(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Retention, key: &str) {
     let Some(most) = retention.max_per_key else { return };
     let most = usize::try_from(most).unwrap_or(usize::MAX);
@@ -254,7 +255,7 @@ fn supersede(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Re
     }
 }
 
-/// The same for all keys behind a place; then what is still too much goes.
+/// Enforces `max_per_key` for all keys after the cursor `place`, and then the count and size limits.
 fn sweep(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Retention, mut place: Vec<u8>) {
     for _ in 0..SLICE {
         let next =

@@ -1,14 +1,15 @@
-//! Subjects: dot-separated names of topics, and patterns over them.
+//! Validates and matches subjects, which are dot-separated topic names or patterns over them.
 //!
-//! `*` stands for one token, `>` for one or more at the end. A topic's own name has neither, and no empty token.
+//! In a pattern, `*` matches one token and a final `>` matches one or more. A topic name contains no wildcard and no
+//! empty token.
 
-/// Whether messages can be published under this name.
+/// Returns whether this is a valid topic name, to which messages can be published.
 #[must_use]
 pub fn is_topic(name: &str) -> bool {
     name.split('.').all(|token| !token.is_empty() && !token.contains(['*', '>']))
 }
 
-/// Whether this is the name of a topic, or a pattern over names.
+/// Returns whether this is a valid topic name or pattern.
 #[must_use]
 pub fn is_subject(subject: &str) -> bool {
     let mut tokens = subject.split('.').peekable();
@@ -25,13 +26,13 @@ pub fn is_subject(subject: &str) -> bool {
     true
 }
 
-/// Whether a subject has wildcards.
+/// Returns whether a subject has wildcards.
 #[must_use]
 pub fn is_pattern(subject: &str) -> bool {
     subject.split('.').any(|token| matches!(token, "*" | ">"))
 }
 
-/// Whether a subject, with wildcards or without, covers this topic.
+/// Returns whether a subject, with or without wildcards, matches this topic.
 #[must_use]
 pub fn covers(subject: &str, topic: &str) -> bool {
     let (mut wanted, mut actual) = (subject.split('.'), topic.split('.'));
@@ -45,7 +46,7 @@ pub fn covers(subject: &str, topic: &str) -> bool {
     }
 }
 
-/// What all names that a pattern covers begin with.
+/// Returns the part of a pattern before its first wildcard. All matching names start with it.
 #[must_use]
 pub fn stem(pattern: &str) -> &str {
     let first = pattern.find(['*', '>']).unwrap_or(pattern.len());

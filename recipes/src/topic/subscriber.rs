@@ -1,15 +1,16 @@
-//! The keys of one subscription.
+//! The key layout of one subscription. Its keys start with the subject, `u` and the subscription's name.
 //!
-//! | key, after the subject and `u` and the name | value | |
+//! | Key after that prefix | Value | Notes |
 //! |---|---|---|
-//! | `s` | the [`Subscription`] | settings, cursor, counts |
-//! | `f` place | [`InFlight`] | handed out, or delayed; attached to the session of the receive, if it has one |
-//! | `wr` place | [`Returned`] | to be handed out again, before anything new |
-//! | `wx` | | the one consumer of an exclusive subscription, attached to its session |
-//! | `l` place | | given up, and not yet published among the dead: see [`super::burial`] |
+//! | `s` | [`Subscription`] | Settings, cursor and counts |
+//! | `f` position | [`InFlight`] | Delivered or delayed. Attached to the receiver's session, if it has one |
+//! | `wr` position | [`Returned`] | Requeued. Delivered again before any new message |
+//! | `wx` | | The consumer of an exclusive subscription. Attached to its session |
+//! | `l` position | | A pending dead letter. See [`super::dead_letters`] |
 //!
-//! To seek or to unsubscribe forgets all deliveries. If they are many, a new life of the subscription begins, whose
-//! deliveries lie elsewhere (`g` life place, `wg` life place), and timers clear the old ones away.
+//! Seeking or unsubscribing deletes all deliveries. If there are many, the subscription starts a new *incarnation*, and
+//! timers delete the old keys. The deliveries of a numbered incarnation are under `g` and `wg`, followed by the
+//! incarnation and the position.
 
 use coracle_store::{Cause, Key, Level, Revision, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
@@ -24,42 +25,43 @@ pub(super) const SUBSCRIPTION: u8 = b'u';
 const RECORD: u8 = b's';
 const IN_FLIGHT: u8 = b'f';
 const LETTER: u8 = b'l';
-/// Of the deliveries of a life that has a number, in place of the usual ones.
+/// Replaces the usual tag in the delivery keys of a numbered incarnation.
 const OF_LIFE: u8 = b'g';
-/// What waiting receivers watch.
+/// The tag of the keys that waiting receivers watch.
 const WAKE: u8 = b'w';
 const RETURNED: u8 = b'r';
 const CONSUMER: u8 = b'x';
-/// Deliveries that one entry forgets.
+/// Maximum number of deliveries that one entry deletes.
 const FORGOTTEN: usize = 256;
 
-/// A delivery that is under way, or waits for its delay to end.
+/// A delivery that is unsettled, or a message that waits for its delay to end.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct InFlight {
     #[n(0)]
     pub topic: Box<str>,
-    /// This one included.
+    /// The number of deliveries, including this one.
     #[n(1)]
     pub deliveries: u64,
-    /// Revision of the entry that handed it out; 0 while delayed. With its place, this is the receipt.
+    /// The revision of the entry that delivered it, or 0 while it is delayed. With the position, this forms the
+    /// receipt.
     #[n(2)]
     pub delivered: Revision,
-    /// `None`: as long as the session lives.
+    /// When the visibility timeout or delay ends. `None` means when the session ends.
     #[n(3)]
     pub until: Option<Timestamp>,
 }
 
-/// A message that came back.
+/// A message that was requeued.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Returned {
     #[n(0)]
     pub topic: Box<str>,
-    /// So far.
+    /// The number of deliveries so far.
     #[n(1)]
     pub deliveries: u64,
 }
 
-/// One subscription, by what its keys begin with.
+/// Builds the keys of one subscription, and loads and stores its record.
 pub(super) struct Subscriber<'n> {
     pub subject: &'n str,
     pub name: &'n str,
@@ -83,7 +85,7 @@ impl<'n> Subscriber<'n> {
         Name { subject: self.subject.into(), name: self.name.into() }
     }
 
-    /// The record; from now on the deliveries are those of its life.
+    /// Reads the subscription's record. From then on, delivery keys are built for its current incarnation.
     pub fn load(&mut self, view: View<'_>) -> Option<Subscription> {
         let record = view.get(&self.record())?;
         let subscription: Subscription = decoded(&record.value);
@@ -107,12 +109,12 @@ impl<'n> Subscriber<'n> {
         self.key(&[RECORD], &[])
     }
 
-    /// What waiting receivers watch.
+    /// Returns the prefix of the keys that waiting receivers watch.
     pub fn wake(&self) -> Key {
         self.key(&[WAKE], &[])
     }
 
-    /// What all deliveries in flight begin with.
+    /// Returns the prefix of all in-flight deliveries.
     pub fn flights(&self) -> Key {
         self.of_life(&[IN_FLIGHT], &[], &[])
     }
@@ -125,12 +127,12 @@ impl<'n> Subscriber<'n> {
         self.key(&[LETTER], &place.bytes())
     }
 
-    /// What all letters begin with.
+    /// Returns the prefix of all pending dead letters.
     pub fn letters(&self) -> Key {
         self.key(&[LETTER], &[])
     }
 
-    /// The first message to be handed out again.
+    /// Returns the first requeued message.
     pub fn first_returned(&self, view: View<'_>) -> Option<(Position, Returned)> {
         let (key, record) = view.under(self.of_life(&[RETURNED], &[WAKE], &[])).next()?;
         Some((Position::of(key), decoded(&record.value)))
@@ -145,8 +147,8 @@ impl<'n> Subscriber<'n> {
         .encode()
     }
 
-    /// Forget the deliveries of this life: their receipts are worth nothing from now on. True if they are so many that
-    /// the rest goes by a timer, and another life has to begin.
+    /// Deletes one batch of this incarnation's deliveries, which invalidates their receipts. Returns true if a timer
+    /// will delete the rest, in which case the caller must start a new incarnation.
     pub fn forget(&self, txn: &mut Txn<'_>) -> bool {
         let most = if txn.level() < Level::TWO { usize::MAX } else { FORGOTTEN };
         let (flying, back) = (self.flights(), self.of_life(&[RETURNED], &[WAKE], &[]));
@@ -168,7 +170,7 @@ impl<'n> Subscriber<'n> {
         more
     }
 
-    /// A key of a delivery.
+    /// Builds a delivery key for this incarnation.
     fn of_life(&self, part: &[u8], before: &[u8], rest: &[u8]) -> Key {
         match self.life {
             None => self.key(&[before, part].concat(), rest),
@@ -181,7 +183,7 @@ impl<'n> Subscriber<'n> {
     }
 }
 
-/// The subscription that a key belongs to, and what the key is of it.
+/// Parses the bytes after `u` into the subscription's name and the kind of key.
 pub(super) fn of(subject: &str, rest: &[u8]) -> Option<(Name, Part)> {
     let (name, rest) = names::split(rest)?;
     let part = match rest.split_first()? {

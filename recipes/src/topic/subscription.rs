@@ -1,8 +1,8 @@
-//! Durable subscriptions: a cursor in the log of what a subject covers, and what was handed out and not yet settled.
+//! Durable subscriptions. Each has a cursor into the messages of its subject, and a set of unsettled deliveries.
 //!
-//! A receiver that waits leaves no key: it watches the messages and the keys under `w` (see [`super::subscriber`]), and
-//! receives again. So a publish does nothing for subscriptions, whether they match or not, and nobody waits in a line
-//! that could keep a place for the dead. Each receive is one entry, so two receivers never get the same delivery.
+//! A waiting receiver has no key. It watches the messages and the keys under `w` (see [`super::subscription_keys`]),
+//! and then receives again. A publish therefore does no work for subscriptions, and there is no wait queue in which a
+//! dead receiver could keep a position. Each receive is one log entry, so two receivers never get the same delivery.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
@@ -17,59 +17,59 @@ use super::subscriber::{SUBSCRIPTION, Subscriber};
 use super::{Outcome, Refusal, losses, lost_keys, subject};
 use crate::{bounded, names};
 
-/// Of a topic or pattern: how many subscriptions it has.
+/// The tag of the key that counts the subscriptions of a topic or pattern.
 const COUNT: u8 = b'n';
-/// Deliveries of one subscription that are neither acknowledged nor returned.
+/// Maximum number of unsettled deliveries of one subscription.
 pub const IN_FLIGHT_MAX: u64 = 10_000;
-/// Subscriptions of one subject.
+/// Maximum number of subscriptions of one subject.
 pub const SUBSCRIPTIONS: usize = 1_000;
-/// Shortest and longest visibility, in milliseconds.
+/// The allowed range of a visibility timeout, in milliseconds.
 pub const VISIBILITY_MS: std::ops::RangeInclusive<u64> = 1_000..=43_200_000;
-/// A message that so many subscriptions have given up, one after the other, is handed out no more.
+/// A message that this many earlier subscriptions have dead-lettered in sequence is no longer delivered.
 const GIVEN_UP: usize = 16;
-/// Publishes among which the newest message is looked for.
+/// Maximum number of publishes that are scanned to find the newest message.
 const LOOKS: usize = 1_024;
-/// Most that `max_deliveries` may ask for.
+/// The maximum value of `max_deliveries`.
 pub const DELIVERIES: u64 = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Subscription {
     #[n(0)]
     pub settings: Settings,
-    /// All up to here was handed out once, or passed over.
+    /// Every message up to this position has been delivered once or skipped.
     #[n(1)]
     pub cursor: Position,
-    /// Handed out or delayed, not yet acknowledged.
+    /// The number of messages that are delivered or delayed, and not yet acknowledged.
     #[n(2)]
     pub in_flight: u64,
-    /// Waiting to be handed out again.
+    /// The number of messages that wait to be delivered again.
     #[n(3)]
     pub returned: u64,
-    /// Deliveries, acknowledged ones, and messages given up, since the subscription was made.
+    /// This, `acked` and `dead` are totals since the subscription was created.
     #[n(4)]
     pub delivered: u64,
     #[n(5)]
     pub acked: u64,
     #[n(6)]
     pub dead: u64,
-    /// How often a loss was told.
+    /// The number of gaps that have been reported.
     #[n(7)]
     pub gaps: u64,
-    /// Position up to which that was told last.
+    /// The end of the last reported gap.
     #[n(8)]
     pub gap_told: u64,
     #[n(9)]
     pub created: Timestamp,
-    /// Losses up to this number were told, or were none of this subscription.
+    /// All losses up to this number have been reported, or did not affect this subscription.
     #[n(10)]
     pub heard: Option<u64>,
-    /// When somebody last received, to the minute.
+    /// When a client last received, with a resolution of one minute.
     #[n(11)]
     pub last_read: Option<Timestamp>,
-    /// Under which number the deliveries lie, if others lay there before.
+    /// The incarnation under which the deliveries are stored. It separates them from older keys that await cleanup.
     #[n(12)]
     pub(super) life: Option<u64>,
-    /// What retention took after it was handed out and before it was settled, to be told: between these positions.
+    /// An unreported gap: the range of messages that retention removed after delivery but before they were settled.
     #[n(13)]
     pub(super) missed: Option<(u64, u64)>,
 }
@@ -81,28 +81,29 @@ pub struct Settings {
     /// How long a delivery may stay unacknowledged.
     #[n(1)]
     pub visibility: Millis,
-    /// So many deliveries, then the message is dead; 0 is any number.
+    /// The number of deliveries after which a message is dead-lettered. 0 means unlimited.
     #[n(2)]
     pub max_deliveries: u64,
-    /// Topic that the dead are published to; `None` is [`dead_letter`].
+    /// The dead-letter topic. `None` means the default, [`dead_letter`].
     #[n(3)]
     pub dead_letter: Option<Box<str>>,
-    /// Only messages whose key this covers, with wildcards as in subjects.
+    /// If set, only messages whose key matches are delivered. Wildcards work as in subjects.
     #[n(4)]
     pub filter: Option<Box<str>>,
 }
 
-/// Who receives the messages of a subscription.
+/// Whether several clients or only one receive from a subscription.
 ///
-/// Not the mode of a [lock](crate::lock::Mode): that says how one claim holds, and has the opposite numbers in the log.
+/// This differs from the mode of a [lock](crate::lock::Mode), which describes one claim and has the opposite numbers in
+/// the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Mode {
-    /// Messages are divided among all that receive.
+    /// Messages are distributed among all receivers.
     #[default]
     #[n(0)]
     Shared,
-    /// One session receives; when it ends, the next that asks.
+    /// Only one session receives. When it ends, the next session to receive takes over.
     #[n(1)]
     Exclusive,
 }
@@ -119,7 +120,7 @@ impl Default for Settings {
     }
 }
 
-/// Which subscription.
+/// Identifies a subscription.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Name {
     /// A topic, or a pattern over topics.
@@ -129,39 +130,39 @@ pub struct Name {
     pub name: Box<str>,
 }
 
-/// Where a subscription begins.
+/// Where a subscription starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum Start {
-    /// With what is published from now on.
+    /// With the messages that are published from now on.
     #[n(0)]
     New,
-    /// With the oldest message kept.
+    /// With the oldest retained message.
     #[n(1)]
     First,
     #[n(2)]
     After(#[n(0)] Position),
-    /// With the newest message kept. It lies behind this place, unless one of the last publishes has a newer one.
+    /// With the newest retained message. It follows this position, unless a recent publish contains a newer one.
     #[n(3)]
     Last(#[n(0)] Position),
 }
 
-/// A subscription; `None` if there is none.
+/// Reads a subscription. Returns `None` if it does not exist.
 #[must_use]
 pub fn read(view: View<'_>, name: &Name) -> Option<Subscription> {
     name.subscriber().load(view)
 }
 
-/// The session that receives from an exclusive subscription, and since which revision.
+/// Returns the consumer of an exclusive subscription, with the revision and log time at which it started.
 #[must_use]
 pub fn consumer(view: View<'_>, name: &Name) -> Option<(coracle_store::SessionId, Revision, Timestamp)> {
     let mut subscriber = name.subscriber();
     let record = view.get(&subscriber.consumer())?;
-    // A key of former rules outlives the mode.
+    // At feature level 1, the key was not deleted when the mode changed.
     subscriber.load(view).filter(|it| it.settings.mode == Mode::Exclusive)?;
     Some((record.session?, record.mod_revision, decoded(&record.value)))
 }
 
-/// The keys of what a session has in flight of a subscription: one that changes is settled.
+/// Returns the keys of a session's in-flight messages from a subscription. A key changes when its message is settled.
 #[must_use]
 pub fn flights(view: View<'_>, name: &Name, session: coracle_store::SessionId) -> Vec<Key> {
     let mut subscriber = name.subscriber();
@@ -170,7 +171,7 @@ pub fn flights(view: View<'_>, name: &Name, session: coracle_store::SessionId) -
     view.attached_under(session, prefix.as_bytes()).cloned().collect()
 }
 
-/// Names of the subscriptions of a subject, behind `after`, at most `limit`, in order of their bytes.
+/// Lists up to `limit` names of a subject's subscriptions that sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, subject: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     let prefix = Topic::new(subject).part(SUBSCRIPTION);
@@ -184,7 +185,7 @@ pub fn names(view: View<'_>, subject: &str, after: Option<&str>, limit: usize) -
         let Some(rest) = next.and_then(|(key, _)| key.as_bytes().strip_prefix(&prefix[..])) else { break };
         let Some((name, _)) = names::split(rest) else { break };
         from = past(&name);
-        // What is left of one that is gone is none.
+        // Skip the leftover keys of a deleted subscription.
         if view.get(&Subscriber::new(subject, &name, None).record()).is_some() {
             found.push(name);
         }
@@ -192,11 +193,11 @@ pub fn names(view: View<'_>, subject: &str, after: Option<&str>, limit: usize) -
     found
 }
 
-/// How many subscriptions a subject has.
+/// Returns the number of subscriptions of a subject.
 #[must_use]
 pub fn count(view: View<'_>, subject: &str) -> u64 {
     let counted = log::number(view, &Topic::new(subject).key(COUNT, &[]));
-    // Those of former rules were not counted.
+    // Feature level 1 did not store the count.
     if counted > 0 { counted } else { names(view, subject, None, usize::MAX).len() as u64 }
 }
 
@@ -209,21 +210,21 @@ fn recount(txn: &mut Txn<'_>, subject: &str, count: u64) {
     }
 }
 
-/// What a waiting receiver watches beside the messages.
+/// Selects the keys that a waiting receiver watches in addition to the messages.
 #[must_use]
 pub fn wake(name: &Name) -> Selection {
     Selection::Prefix(name.subscriber().wake().as_bytes().to_vec())
 }
 
-/// Where the dead go if the settings do not say: a topic beside the one topic, or named after the subscription.
+/// Returns the default dead-letter topic: the topic's name, or for a pattern the subscription's name, plus `.dead`.
 #[must_use]
 pub fn dead_letter(name: &Name) -> String {
     let Name { subject, name } = name;
     format!("{}.dead", if subject::is_pattern(subject) { name } else { subject })
 }
 
-/// Whether a receive would hand something out, looking at most at so many messages behind `after`, which is the cursor
-/// or what an earlier look came to.
+/// Checks whether a receive would deliver a message, scanning at most `looks` messages after `after`. Pass the
+/// subscription's cursor, or the position that an earlier call reached.
 #[must_use]
 pub fn pending(
     view: View<'_>,
@@ -241,14 +242,14 @@ pub fn pending(
     Pending { ready: !found.is_empty(), upto, looked, end }
 }
 
-/// What [`pending`] found.
+/// The result of [`pending`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pending {
     pub ready: bool,
-    /// Nothing for this subscription is up to here.
+    /// The position that the scan reached. No earlier message is for this subscription.
     pub upto: Position,
     pub looked: usize,
-    /// Nothing more is there now.
+    /// Whether the scan reached the current end.
     pub end: bool,
 }
 
@@ -261,8 +262,8 @@ impl Subscription {
         self.missed.is_some() || ahead.is_some_and(|(_, to)| self.heard.is_some() || to > self.gap_told)
     }
 
-    /// Whoever names a place is told what was lost behind it; whoever asks for the oldest, the newest, or the new, has
-    /// lost nothing.
+    /// Resets gap tracking for a new start position. With an explicit position, losses after it are reported. With
+    /// `First`, `Last` or `New`, earlier losses are not.
     fn hear(&mut self, txn: &Txn<'_>, name: &Name, start: Start) {
         self.missed = None;
         if txn.level() >= Level::TWO {
@@ -275,7 +276,7 @@ impl Subscription {
         }
     }
 
-    /// What was handed out is not there any more, and was not settled: to be told, if it is a loss.
+    /// Records that a delivered but unsettled message no longer exists. It is reported as a gap if it counts as lost.
     pub(super) fn miss(&mut self, view: View<'_>, subject: &str, topic: &str, place: Position) {
         let topic = Topic::new(topic);
         if topic.log(view).unwrap_or_else(|| topic.born(view)).has_lost(place.seq) {
@@ -284,8 +285,9 @@ impl Subscription {
         }
     }
 
-    /// Whether a message is for this subscription. What it gave up itself is not, however often others have given it up
-    /// since; and a pattern does not cover what was given up twice, or two of them would keep each other busy for ever.
+    /// Returns whether this subscription should deliver a message. It never gets a message that it dead-lettered
+    /// itself, even after others have done so too. A pattern also skips messages that were dead-lettered twice, because
+    /// two such subscriptions would otherwise pass them back and forth forever.
     pub(super) fn takes(&self, name: &Name, key: Option<&str>, dead: Option<&Dead>) -> bool {
         let given_up = dead.is_some_and(|dead| {
             let before = dead.before.as_deref().unwrap_or_default();
@@ -297,7 +299,7 @@ impl Subscription {
     }
 }
 
-/// Make a subscription, or change its settings; an existing one stays where it is.
+/// Creates a subscription, or changes the settings of an existing one without moving its cursor.
 pub(super) fn subscribe(
     txn: &mut Txn<'_>,
     name: &Name,
@@ -328,7 +330,7 @@ pub(super) fn subscribe(
     if let Some(mut subscription) = subscriber.load(txn.view()) {
         if subscription.settings != settings {
             if txn.level() >= Level::TWO && settings.mode == Mode::Shared {
-                // Nobody has it alone any more, and this wakes the others.
+                // The subscription is no longer exclusive. Deleting the key also wakes the other receivers.
                 txn.delete(&subscriber.consumer(), Cause::Command);
             }
             subscription.settings = settings;
@@ -359,7 +361,7 @@ pub(super) fn subscribe(
     };
     subscription.hear(txn, name, start);
     if txn.level() >= Level::TWO {
-        // One that had the same name may not be all cleared away, and what clears it must not meet this one.
+        // A deleted subscription of the same name may still await cleanup, which must not touch this one's keys.
         subscription.life = Some(txn.revision().0);
     }
     subscriber.store(txn, &subscription);
@@ -367,7 +369,7 @@ pub(super) fn subscribe(
     Ok(Outcome::Subscribed(true, subscription))
 }
 
-/// Go to another place: what was handed out is forgotten, and its receipts with it.
+/// Moves the cursor. All unsettled deliveries are discarded, and their receipts become stale.
 pub(super) fn seek(txn: &mut Txn<'_>, name: &Name, start: Start) -> Result<Outcome, StoreRefusal> {
     let mut subscriber = name.subscriber();
     let Some(mut subscription) = subscriber.load(txn.view()) else {
@@ -383,7 +385,7 @@ pub(super) fn seek(txn: &mut Txn<'_>, name: &Name, start: Start) -> Result<Outco
     Ok(Outcome::Subscribed(false, subscription))
 }
 
-/// Forget a subscription; true if there was one.
+/// Deletes a subscription. Returns whether it existed.
 pub(super) fn unsubscribe(txn: &mut Txn<'_>, name: &Name) -> bool {
     let mut subscriber = name.subscriber();
     if subscriber.load(txn.view()).is_none() {

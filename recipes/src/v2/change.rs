@@ -1,4 +1,4 @@
-//! The rules of each change, with etcd's reasons against it in etcd's order.
+//! Applies changes to the etcd v2 tree. Errors are the same as etcd's, and are checked in the same order.
 
 use coracle_store::limits::VALUE_BYTES;
 use coracle_store::{Refusal as StoreRefusal, Txn, Value};
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::bounded;
 
-/// A change that is being made.
+/// A change in progress.
 struct Change<'a, 'b> {
     txn: &'a mut Txn<'b>,
     action: Action,
@@ -41,7 +41,7 @@ pub(super) fn make(txn: &mut Txn<'_>, operation: Operation) -> Result<Event, Sto
     change.make(verb).map_err(|reason| Refusal { reason, index: newest }.into())
 }
 
-/// A timer of this path has run out. It may be that of a node in a directory that is gone.
+/// Expires the node at `path` if it is due. The timer may be stale, for example if the node's directory was deleted.
 pub(super) fn expire(txn: &mut Txn<'_>, path: Path) {
     let is_due = |node: &Node| node.expires.is_some_and(|at| at <= txn.now());
     if let Some(node) = tree::find(txn.view(), &path).ok().filter(is_due) {
@@ -109,7 +109,7 @@ impl Change<'_, '_> {
         if values.is_none() && indexes.is_none() { Ok(()) } else { Err(Reason::Differs(values, indexes)) }
     }
 
-    /// Where nothing is, from the `first` name on that is not there.
+    /// Creates the node and its missing parents. `first` is the topmost path that does not exist.
     fn create(self, write: Write, first: &Path) -> Event {
         let directory = Node { created: self.index, modified: self.index, expires: None, value: None };
         for above in self.path.above().skip(first.depth() - 1) {

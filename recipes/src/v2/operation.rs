@@ -1,4 +1,4 @@
-//! What is asked of the tree, and what it answers.
+//! The operations, events and rejections of the etcd v2 tree.
 
 use coracle_store::{Millis, Timestamp, Value};
 use minicbor::{Decode, Encode};
@@ -15,16 +15,16 @@ pub struct Operation {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Verb {
-    /// Make a new node, also in place of a value. The directories above it are made if they are not there.
+    /// Creates a node or replaces an existing value. Missing parent directories are created.
     #[n(0)]
     Set(#[n(0)] Write),
-    /// The same where nothing is.
+    /// Like `Set`, but only if the node does not exist.
     #[n(1)]
     Create(#[n(0)] Write),
-    /// Create one in this directory that is named by its index.
+    /// Creates a node in this directory, named after the index of the change.
     #[n(2)]
     Append(#[n(0)] Write),
-    /// Give a node that is there another value and ttl.
+    /// Changes the value and TTL of an existing node.
     #[n(3)]
     Update(#[n(0)] Write),
     #[n(4)]
@@ -36,7 +36,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    /// Of the event that it makes.
+    /// Returns the action of the event that this operation produces.
     #[must_use]
     pub fn action(&self) -> Action {
         match self {
@@ -54,18 +54,19 @@ impl Verb {
 pub struct Write {
     #[n(0)]
     pub value: Value,
-    /// A node that is made is a directory, and has no value.
+    /// Whether a created node is a directory, which has no value.
     #[n(1)]
     pub is_directory: bool,
-    /// Without one it stays, whatever ttl it had.
+    /// The new TTL. With `None` the node is permanent, even if it had a TTL before.
     #[n(2)]
     pub ttl: Option<Millis>,
-    /// The node is there and keeps its value; nobody who waits is told. Means nothing to what only creates.
+    /// Refreshes the TTL of an existing node, keeping its value and notifying no watcher. Ignored by `Create` and
+    /// `Append`.
     #[n(3)]
     pub is_refresh: bool,
 }
 
-/// What a value must be for it to be changed.
+/// The expected value and modification index of a compare-and-swap or compare-and-delete.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Compare {
     #[n(0)]
@@ -86,18 +87,19 @@ pub enum Removal {
     Tree,
 }
 
-/// A value or a directory. What says whether it lives comes first, so that it is read without the value.
+/// A value or a directory. The fields that decide whether it is live come first, so they can be decoded without the
+/// value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Node {
-    /// The index that made it; 0 of the root.
+    /// The index at which the node was created. It is 0 for the root.
     #[n(0)]
     pub created: u64,
     #[n(1)]
     pub expires: Option<Timestamp>,
-    /// The index that gave it its value; of a directory the one that made it.
+    /// The index at which the value was last set. For a directory, this equals `created`.
     #[n(2)]
     pub modified: u64,
-    /// A directory has none.
+    /// `None` for a directory.
     #[n(3)]
     pub value: Option<Value>,
 }
@@ -122,10 +124,10 @@ pub enum Action {
 }
 
 impl Action {
-    /// How many there are.
+    /// The number of actions.
     pub const KINDS: usize = 7;
 
-    /// As etcd says it.
+    /// Returns etcd's name for the action.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -140,21 +142,21 @@ impl Action {
     }
 }
 
-/// One change: the answer to who asked for it, and what those are told who wait. What says whom it concerns comes first.
+/// One change, as it is returned to the writer and sent to watchers. The fields that watchers filter on come first.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Event {
     #[n(0)]
     pub action: Action,
     #[n(1)]
     pub path: Path,
-    /// A directory is gone, with all that was in it.
+    /// Whether a directory was removed, with all of its contents.
     #[n(2)]
     pub ends_directory: bool,
     #[n(3)]
     pub index: u64,
     #[n(4)]
     pub time: Timestamp,
-    /// `None`: it is gone.
+    /// The node after the change, or `None` if it was removed.
     #[n(5)]
     pub node: Option<Node>,
     #[n(6)]
@@ -167,22 +169,23 @@ pub type Outcome = Event;
 pub struct Refusal {
     #[n(0)]
     pub reason: Reason,
-    /// The newest, when it was refused.
+    /// The current index at the time of the rejection.
     #[n(1)]
     pub index: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Reason {
-    /// The first on the way that is not there.
+    /// The topmost part of the path that does not exist.
     #[n(0)]
     NotFound(#[n(0)] Path),
-    /// Of the value and of the index, where they differ: what was expected, and what is.
+    /// The comparison failed. Contains the expected and actual value, and the expected and actual index, where they
+    /// differ.
     #[n(1)]
     Differs(#[n(0)] Option<(Value, Value)>, #[n(1)] Option<(u64, u64)>),
     #[n(2)]
     IsDirectory(#[n(0)] Path),
-    /// The value that is in the way.
+    /// A part of the path that must be a directory is a value.
     #[n(3)]
     NoDirectory(#[n(0)] Path),
     #[n(4)]
@@ -191,7 +194,7 @@ pub enum Reason {
     Root,
     #[n(6)]
     NotEmpty(#[n(0)] Path),
-    /// The oldest index whose event is kept, and the one that was asked for.
+    /// The requested events are no longer kept. Contains the oldest available index and the requested one.
     #[n(7)]
     Cleared(#[n(0)] u64, #[n(1)] u64),
 }

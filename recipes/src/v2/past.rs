@@ -1,7 +1,7 @@
-//! The index, and the events of the last thousand indexes for those who wait from one of them on.
+//! The etcd v2 index, and the events of the last 1,000 indexes, from which a watch can start.
 //!
-//! As in etcd they are kept however old they are: so they are keys, and the history of the store may forget. They count
-//! against the quota, and give way before it refuses a change of this family.
+//! As in etcd, these events are kept regardless of their age. They are therefore stored as keys, independently of the
+//! store's history. They count against the quota, and are evicted before the quota would reject a v2 change.
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use minicbor::{Decode, Encode};
 use super::tree::decoded;
 use super::{Action, Event, FAMILY, Path, Reason};
 
-/// The events of so many indexes are kept,
+/// Events are kept for at most this many indexes.
 pub const EVENTS: u64 = 1_000;
-/// as long as they have no more bytes.
+/// Maximum total size of the kept events, in bytes.
 pub const EVENT_BYTES: usize = 32 * 1024 * 1024;
 
 const EVENT: &[u8] = b"e";
@@ -21,20 +21,20 @@ const HEAD: &[u8] = b"h";
 
 #[derive(Default, Encode, Decode)]
 struct Head {
-    /// Of the newest change.
+    /// The index of the newest change.
     #[n(0)]
     index: u64,
-    /// Events up to this index are forgotten.
+    /// Events up to this index have been evicted.
     #[n(1)]
     cleared: u64,
-    /// Of those that are kept.
+    /// The total size of the kept events.
     #[n(2)]
     bytes: usize,
     #[n(3)]
     counts: Counts,
 }
 
-/// How many changes there have been of each action.
+/// The number of changes so far, by action.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Counts(#[n(0)] pub [u64; Action::KINDS]);
@@ -59,20 +59,21 @@ pub(super) struct Gist<'a> {
     index: u64,
 }
 
-/// What somebody waits for.
+/// Selects the events that a v2 watch receives.
 #[derive(Debug, Clone)]
 pub struct Interest {
     pub path: Path,
-    /// Also what is beneath it, unless a name on the way there is hidden.
+    /// Whether to include descendants, except those with a hidden name (starting with `_`) on the path to them.
     pub recursive: bool,
-    /// The first index that is asked for.
+    /// The first index to report.
     pub from: u64,
 }
 
 impl Head {
     fn read(view: View<'_>) -> Self {
         let mut head: Self = view.get(&Key::new(FAMILY, HEAD)).map(|it| decoded(it)).unwrap_or_default();
-        // Clients take 0 for none. A restore has lost changes, whose indexes are not given again.
+        // Clients treat index 0 as absent. After a restore, skip ahead so that the indexes of lost changes are not
+        // reused.
         let start = view.epoch().start().0;
         head.index = head.index.max(start).max(1);
         head.cleared = head.cleared.max(start);
@@ -80,7 +81,7 @@ impl Head {
     }
 }
 
-/// The index of the newest change.
+/// Returns the index of the newest change.
 #[must_use]
 pub fn index(view: View<'_>) -> u64 {
     Head::read(view).index
@@ -91,7 +92,7 @@ pub fn counts(view: View<'_>) -> Counts {
     Head::read(view).counts
 }
 
-/// Count an event, and keep it if it `is_told` to those who wait.
+/// Counts an event and evicts old ones. The event is stored for watchers only if `is_told` is true.
 pub(super) fn add(txn: &mut Txn<'_>, event: &Event, is_told: bool) {
     let mut head = Head::read(txn.view());
     head.index = event.index;
@@ -104,11 +105,11 @@ pub(super) fn add(txn: &mut Txn<'_>, event: &Event, is_told: bool) {
     }
     loop {
         let oldest = txn.view().front(Key::new(FAMILY, EVENT)).next();
-        // Those of this entry have yet to reach who waits.
+        // Never evict events of this entry, because watchers have not seen them yet.
         let Some((key, record)) = oldest.filter(|(_, record)| record.mod_revision < txn.revision()) else {
             break;
         };
-        let index = u64::from_be_bytes(*key.name().last_chunk().expect("only this module keeps events"));
+        let index = u64::from_be_bytes(*key.name().last_chunk().expect("an event key ends with its index"));
         if index > head.cleared && head.bytes <= EVENT_BYTES && txn.make_room(1).is_ok() {
             break;
         }
@@ -119,7 +120,7 @@ pub(super) fn add(txn: &mut Txn<'_>, event: &Event, is_told: bool) {
     txn.put(Key::new(FAMILY, HEAD), crate::row(&head), ContentType::Binary, None);
 }
 
-/// Of a change of the store that keeps an event.
+/// If a store event writes a v2 event, returns that event's header.
 pub(super) fn gist(event: &coracle_store::Event) -> Option<Gist<'_>> {
     kept(event).map(|record| decoded(record))
 }
@@ -133,7 +134,7 @@ fn key(index: u64) -> Key {
 }
 
 impl Event {
-    /// From a record that an [`Interest`] has found.
+    /// Decodes a record that a [`V2WatchFilter`] returned.
     #[must_use]
     pub fn of(record: &Record) -> Self {
         decoded(record)
@@ -141,7 +142,7 @@ impl Event {
 }
 
 impl Interest {
-    /// Each change of the store that has an event for it touches one of these.
+    /// Returns the keys to watch. Every store change with a matching event touches at least one of them.
     #[must_use]
     pub fn selections(&self) -> Vec<Selection> {
         let nodes = self.path.above().chain([self.path.clone()]).map(|path| Selection::Key(path.key()));
@@ -149,10 +150,10 @@ impl Interest {
         nodes.chain(beneath).collect()
     }
 
-    /// Its events among those that are kept, the oldest first.
+    /// Returns the kept events that match, oldest first.
     ///
     /// # Errors
-    /// Some may be forgotten.
+    /// Returns [`Reason::Cleared`] if events from the first requested index on have been evicted.
     pub fn recall(&self, view: View<'_>) -> Result<Vec<Arc<Record>>, Reason> {
         let cleared = Head::read(view).cleared;
         if self.from <= cleared {
@@ -163,7 +164,7 @@ impl Interest {
         Ok(records.filter(|record| self.concerns(record)).cloned().collect())
     }
 
-    /// Its events in a change of the store, the oldest first.
+    /// Returns the matching events in a store change, oldest first.
     pub fn within<'a>(&'a self, change: &'a Change) -> impl Iterator<Item = Arc<Record>> {
         change.events.iter().filter_map(kept).filter(|record| self.concerns(record)).cloned()
     }

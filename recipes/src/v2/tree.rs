@@ -1,7 +1,7 @@
-//! The nodes: a key each, under the path of its directory.
+//! Stores the nodes of the etcd v2 tree. Each node is one key under the path of its directory.
 //!
-//! A directory is removed with its own key, however much is in it. What was in it is swept by the entries that follow,
-//! and is nobody's until then: a node lives only if its directory does, and is not older than that.
+//! Deleting a directory's own key removes it, regardless of its size. Later entries sweep its contents, which are
+//! invisible until then: a node is live only if its directory is live and the node is not older than the directory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use minicbor::{Decode, Encode};
 use super::{FAMILY, Node, Reason};
 use crate::{encoded, names, sweep, timer};
 
-/// Bytes of a path.
+/// Maximum length of a path, in bytes.
 pub const PATH_BYTES: usize = 4096;
-/// Names in a path.
+/// Maximum number of components in a path.
 pub const DEPTH: usize = 128;
 
 const NODE: &[u8] = b"n";
 
-/// Names, each behind a slash: `/a/b`. That of the root is empty.
+/// A normalized path, in which each component follows a slash: `/a/b`. The root's path is empty.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Path(#[n(0)] String);
 
-/// What a timer of the family says.
+/// The payload of an etcd v2 timer.
 #[derive(Encode, Decode)]
 pub(super) enum Timer {
     #[n(0)]
@@ -33,7 +33,7 @@ pub(super) enum Timer {
     Sweep(#[n(0)] Sweep),
 }
 
-/// What is left to be cleared away of a directory that was removed at an index.
+/// The progress of deleting the contents of a directory that was removed at `index`.
 #[derive(Encode, Decode)]
 pub(super) struct Sweep {
     #[n(0)]
@@ -53,7 +53,7 @@ struct Life {
     expires: Option<Timestamp>,
 }
 
-/// A node with what is listed of it, in the order of the names.
+/// A node with its listed children, sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tree {
     pub path: Path,
@@ -62,7 +62,7 @@ pub struct Tree {
 }
 
 impl Path {
-    /// As a file system reads it: empty names and `.` say nothing, `..` goes up.
+    /// Normalizes a path as a file system does: empty components and `.` are ignored, and `..` goes up one level.
     #[must_use]
     pub fn new(text: &str) -> Self {
         let mut path = String::with_capacity(text.len() + 1);
@@ -91,7 +91,7 @@ impl Path {
         self.0.matches('/').count()
     }
 
-    /// The directories above it from the top down, but for the root.
+    /// Returns the ancestor directories from the top down, without the root.
     pub fn above(&self) -> impl Iterator<Item = Self> {
         self.0.match_indices('/').skip(1).map(|(end, _)| Self(self.0[..end].to_owned()))
     }
@@ -105,26 +105,26 @@ impl Path {
         Key::new(FAMILY, NODE).within(&[&names::closed(directory), name.as_bytes()])
     }
 
-    /// What the keys in this directory begin with; if `recursive`, those further down too.
+    /// Returns the key prefix of this directory's children or, if `recursive`, of all its descendants.
     pub(super) fn prefix(&self, recursive: bool) -> Key {
         let name = if recursive { names::open } else { names::closed };
         Key::new(FAMILY, NODE).within(&[&name(&format!("{}/", self.0))])
     }
 
-    /// The directory and the name that a key has.
+    /// Parses a node's key into its directory and name.
     fn of(key: &Key) -> (Self, &str) {
         let parts = names::split(&key.name()[NODE.len()..]);
         let parts = parts.and_then(|(directory, name)| Some((directory, str::from_utf8(name).ok()?)));
-        let (mut directory, name) = parts.expect("only this module makes the keys of nodes");
+        let (mut directory, name) = parts.expect("a node key has a directory and a name");
         directory.pop();
         (Self(directory), name)
     }
 }
 
-/// The node at a path.
+/// Returns the node at a path.
 ///
 /// # Errors
-/// Something on the way is not there, or is no directory.
+/// Fails if a component of the path does not exist, or if an ancestor is not a directory.
 pub fn find(view: View<'_>, path: &Path) -> Result<Node, Reason> {
     let mut found = Node::default();
     if path.is_root() {
@@ -152,7 +152,7 @@ pub(super) fn is_empty(view: View<'_>, path: &Path, directory: &Node) -> bool {
     !view.front(path.prefix(false)).any(|(_, record)| lives(record, directory))
 }
 
-/// The keys in a directory, or all beneath it, behind one of them: what a [`Tree`] is made of.
+/// Returns the rows of a directory's children, or of all descendants, after the key `after`. [`Tree::new`] takes them.
 pub fn beneath<'a>(
     view: View<'a>,
     path: &Path,
@@ -166,7 +166,7 @@ pub fn beneath<'a>(
 }
 
 impl Tree {
-    /// Of a node and the keys [`beneath`] it. Names that begin with `_` are hidden.
+    /// Builds a tree from a node and the rows of its [`descendants`]. Names that start with `_` are hidden.
     #[must_use]
     pub fn new(path: Path, node: Node, rows: &[(Key, Arc<Record>)]) -> Self {
         let mut directories: BTreeMap<String, Vec<(&str, &Record)>> = BTreeMap::new();
@@ -189,7 +189,7 @@ impl Tree {
     }
 }
 
-/// Write a node, in place of whatever has its key.
+/// Writes a node, replacing whatever is stored under its key.
 pub(super) fn put(txn: &mut Txn<'_>, path: &Path, node: &Node) {
     let key = path.key();
     if let Some(life) = txn.get(&key).map(|record| decoded(record)) {
@@ -201,7 +201,7 @@ pub(super) fn put(txn: &mut Txn<'_>, path: &Path, node: &Node) {
     txn.put(key, crate::row(node), ContentType::Binary, None);
 }
 
-/// Remove a node at an index, with all that is in it.
+/// Removes a node and all of its contents at `index`.
 pub(super) fn remove(txn: &mut Txn<'_>, path: &Path, node: &Node, index: u64) {
     delete(txn, path);
     if node.value.is_none() {
@@ -209,7 +209,7 @@ pub(super) fn remove(txn: &mut Txn<'_>, path: &Path, node: &Node, index: u64) {
     }
 }
 
-/// Clear away a step of it. What was made there since stays.
+/// Deletes the next batch of a removed directory's contents. Nodes that were created since the removal are kept.
 pub(super) fn sweep(txn: &mut Txn<'_>, mut task: Sweep) {
     let step = sweep::step(txn);
     let rows: Vec<_> =
@@ -239,5 +239,5 @@ fn clear_timer(txn: &mut Txn<'_>, path: &Path, life: &Life) {
 }
 
 pub(super) fn decoded<'a, T: Decode<'a, ()>>(record: &'a Record) -> T {
-    minicbor::decode(&record.value).expect("only this recipe writes its keys")
+    minicbor::decode(&record.value).expect("a stored etcd v2 value must decode")
 }

@@ -1,4 +1,5 @@
-//! Random items, signals and time around the condition of a barrier queue, against a model that asks it anew every time.
+//! Property test of a barrier queue's release condition. It applies random items, signals and time steps, and compares
+//! with a model that evaluates the whole condition after each step.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +21,9 @@ const SESSIONS: u64 = 3;
 #[derive(Debug, Clone)]
 enum Step {
     Open(u64),
-    /// By its name, or without one; a session that stands for it.
+    /// Sends an item, with an optional ID and an optional session to attach it to.
     Put(Option<&'static str>, Option<u64>),
-    /// The n-th item of those that gather.
+    /// Removes the nth item of the filling generation.
     Remove(usize),
     Signal(&'static str),
     OpenNow,
@@ -94,7 +95,7 @@ struct Model {
     items: Vec<Item>,
     signals: BTreeSet<&'static str>,
     deadline: Option<u64>,
-    /// The generation released by the present step.
+    /// The generation that the current step released.
     released: Option<(u64, Vec<Item>)>,
 }
 
@@ -103,7 +104,7 @@ impl Model {
         self.items.iter().any(|item| item.name == Some(name))
     }
 
-    /// The condition, as it is written.
+    /// Evaluates the condition directly from its definition.
     fn holds(&self) -> bool {
         let barrier = &self.barrier;
         let mut said = Vec::new();
@@ -137,7 +138,7 @@ impl Model {
         }
     }
 
-    /// The clock of a generation runs from its first item.
+    /// Starts a generation's deadline, which runs from its first item.
     fn begin(&mut self) {
         if !self.items.is_empty() {
             self.deadline = self.barrier.deadline.map(|deadline| self.now + deadline.after.0);

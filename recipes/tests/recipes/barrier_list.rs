@@ -1,11 +1,11 @@
-//! The model of a barrier queue: a list of generations.
+//! A reference model of a barrier queue, as a list of generations.
 
 use std::collections::VecDeque;
 
 use coracle_recipes::queue::MessageId;
 use coracle_recipes::queue::barrier::HandOut;
 
-/// An item of this name holds everything.
+/// An item with this ID blocks the release.
 pub const VETO: u8 = 9;
 
 #[derive(Debug, Clone)]
@@ -13,7 +13,7 @@ pub struct Item {
     pub id: MessageId,
     pub name: Option<u8>,
     pub session: Option<u64>,
-    /// Fixed by the release.
+    /// Assigned by the release.
     pub ordinal: u64,
     pub flying: bool,
 }
@@ -24,14 +24,14 @@ pub struct Released {
     pub size: u64,
     pub revision: u64,
     pub items: Vec<Item>,
-    /// Acked, dead, dropped.
+    /// The numbers of acknowledged, dead-lettered and dropped items.
     pub counts: [u64; 3],
 }
 
 pub struct Model {
     pub delivery: HandOut,
     pub strict: bool,
-    /// One follows each generation.
+    /// Whether a finalizer follows each generation.
     pub finalizer: bool,
     pub size: u64,
     pub number: u64,
@@ -39,7 +39,7 @@ pub struct Model {
     pub filling: Vec<Item>,
     pub released: VecDeque<Released>,
     pub dead: u64,
-    /// Counts of finalizers that are due, with their generations.
+    /// The pending finalizers, each with its generation and counts.
     pub finalizers: VecDeque<(u64, [u64; 3])>,
     pub finalizer_flying: bool,
 }
@@ -69,7 +69,7 @@ impl Model {
         self.delivery == HandOut::Work || self.strict
     }
 
-    /// Generations without items end: in turn, or each alone.
+    /// Ends the generations that have no items left, either in order or independently.
     pub fn finish(&mut self) {
         if !self.finalizer {
             self.released.retain(|done| !done.items.is_empty());
@@ -88,7 +88,7 @@ impl Model {
         }
     }
 
-    /// What a receiver may have next, if it is an item.
+    /// Returns the next message for a receiver, if it is an item.
     pub fn next(&self) -> Option<&Item> {
         if self.delivery != HandOut::Work || !self.finalizers.is_empty() {
             return None;
@@ -100,7 +100,7 @@ impl Model {
         front.items.iter().find(|item| !item.flying)
     }
 
-    /// Everything goes, but perhaps what somebody is working on.
+    /// Removes all items. In-flight items are included only if `in_flight` is true.
     pub fn purge(&mut self, in_flight: bool) {
         self.filling.clear();
         for released in &mut self.released {

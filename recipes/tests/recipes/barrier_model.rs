@@ -1,4 +1,4 @@
-//! Random producers around a barrier queue, against a model that is a list of generations.
+//! Property test of a barrier queue: random producers, compared with a model that is a list of generations.
 
 use std::collections::VecDeque;
 
@@ -25,17 +25,17 @@ const SESSIONS: u64 = 3;
 enum Step {
     Open(u64),
     Expire(Vec<u64>),
-    /// Name (if any) and session (if any).
+    /// Sends items with optional IDs, and with an optional session.
     Put(Vec<Option<u8>>, Option<u64>),
     Receive(u32),
-    /// The n-th receipt known; whether it fails for good.
+    /// Settles the nth known receipt. The flag makes it a fatal nack.
     Settle(usize, bool),
-    /// The producer of the n-th item that is released settles it.
+    /// The producer of the nth released item settles it.
     SettleOwn(usize),
     Remove(usize),
-    /// Whether also what is in flight.
+    /// Purges the queue. The flag includes in-flight messages.
     Purge(bool),
-    /// The queue, which is configured again.
+    /// Deletes the queue and configures it again.
     Delete,
     Release,
     Break(OnBreak),

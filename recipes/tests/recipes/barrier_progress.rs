@@ -1,4 +1,4 @@
-//! How far a barrier queue is, in the words of its conversations.
+//! Formats the progress of a barrier queue for golden tests.
 
 use std::fmt::Write as _;
 

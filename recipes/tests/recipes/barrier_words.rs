@@ -1,4 +1,4 @@
-//! The words of the barrier's conversations.
+//! The commands and output format of the golden tests for barriers.
 
 use std::fmt::Write as _;
 

@@ -1,7 +1,9 @@
-//! All that can happen to one claim at once, in every order, for each recipe: each pair and each three, beside a model.
+//! Tests races on a single claim. For each recipe, every pair and triple of events is applied in every order, and
+//! compared with a model.
 //!
-//! Request 1 of claim A has asked, and where the recipe has a line it waits there. After each event the session has its
-//! stake exactly if somebody still wants it, and in the end the object is free for a stranger exactly if nobody does.
+//! At the start, request 1 of claim A has been made, and is waiting if the recipe has a wait queue. After each event,
+//! the session must have the resource exactly if some request still wants it. At the end, another client must be able
+//! to acquire the object exactly if no request does.
 
 use coracle_recipes::{Operation, barrier, election, group, lock, semaphore, service};
 use coracle_store::command::UpdateSession;
@@ -17,15 +19,15 @@ const STRANGER: SessionId = SessionId(3);
 const A: ClaimId = ClaimId(10);
 const B: ClaimId = ClaimId(20);
 
-/// A recipe, by its operations.
+/// The operations through which the test drives a recipe.
 struct Recipe {
     name: &'static str,
     stake: Stake,
     ask: fn(SessionId, bool) -> Operation,
     release: Operation,
-    /// Where there is a line: what makes us wait, what lets us in, and what leaves the line.
+    /// For a recipe with a wait queue: the operations that block our claim, unblock it, and withdraw it.
     line: Option<[Operation; 3]>,
-    /// Takes a grant away.
+    /// The operation that revokes a grant.
     take_away: Operation,
     is_exclusive: bool,
 }
@@ -165,14 +167,14 @@ fn services() -> Recipe {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Event {
-    /// The caller of this request goes away.
+    /// The client of this request disconnects.
     GivenUp(u64),
-    /// The wait of request 1 runs out.
+    /// Request 1 times out while it waits.
     TimedOut,
     Granted,
-    /// Request 2 of the same claim, at another node.
+    /// Request 2 repeats the same claim through another node.
     Repeated,
-    /// Request 3, of claim B with the same session.
+    /// Request 3 makes claim B with the same session.
     AskedByAnother,
     Renewed,
     Expired,
@@ -197,7 +199,7 @@ const EVENTS: [Event; 11] = {
     ]
 };
 
-/// The store, and beside it what the manual says.
+/// The store, and the state that the manual says it should have.
 struct Run<'r> {
     recipe: &'r Recipe,
     driver: Driver,
@@ -238,7 +240,7 @@ impl<'r> Run<'r> {
         self.step(Step::Ask, (claim, request), &(self.recipe.ask)(OURS, true)) == is_taken
     }
 
-    /// False if the log answers otherwise than it should.
+    /// Applies an event. Returns false if the reply is not the expected one.
     fn happen(&mut self, event: Event) -> bool {
         let recipe = self.recipe;
         match (event, &recipe.line) {

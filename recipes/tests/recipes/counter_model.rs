@@ -1,4 +1,4 @@
-//! Random sums, against a map of numbers.
+//! Property test of counters: random operations, compared with a map of numbers.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ enum Step {
     Restart,
 }
 
-/// What a writer says it knows.
+/// The precondition that a writer sends.
 #[derive(Debug, Clone, Copy)]
 enum Known {
     Nothing,
@@ -50,7 +50,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec(step, 1..80)
 }
 
-/// Value and revision of each counter that was written.
+/// The value and revision of each counter that has been written.
 type Model = BTreeMap<usize, (i64, u64)>;
 
 fn precondition(model: &Model, name: usize, known: Known) -> (Precondition, bool) {

@@ -1,4 +1,4 @@
-//! The words of the counter's conversations.
+//! The commands and output format of the golden tests for counters.
 
 use coracle_recipes::counter::{self, Counter, Set};
 use coracle_recipes::{Condition, Operation, Outcome, Refusal};
@@ -59,7 +59,7 @@ impl Speech for Words {
         })
     }
 
-    /// `counter sold < 10`
+    /// Parses a condition such as `counter sold < 10`.
     fn condition(&self, line: &[&str]) -> Option<Condition> {
         let ["counter", name, is, than] = line else { return None };
         let is = match *is {

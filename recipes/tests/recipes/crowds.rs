@@ -1,4 +1,5 @@
-//! Too many for one entry: each does a step, and what it marks is so at once for everybody who looks.
+//! Tests operations that are too large for one entry. Each entry does one batch, and readers see the full effect at
+//! once.
 
 use coracle_recipes::lock::{self, Acquire, Claim, Mode};
 use coracle_recipes::{Operation, Outcome, Turn, barrier, latch, reason_of_break, semaphore};
@@ -7,10 +8,11 @@ use coracle_store::{Attach, Revision, SessionId};
 use crate::driver::{Driver, attach};
 
 const MANY: u64 = 3_000;
-/// Keys that one entry may change: it begins no step behind 2 000, and a step is 2 000. Fewer than all of them have.
+/// Maximum number of keys that one entry may change. It starts no batch after 2,000, and a batch changes up to 2,000.
+/// The tests involve more keys than this.
 const EVENTS: usize = 4_100;
 
-/// Let everything happen that is due, and answer how many keys the largest entry changed since `after`.
+/// Fires all due timers, and returns the number of keys that the largest entry since `after` changed.
 fn settle(driver: &mut Driver, after: Revision) -> usize {
     driver.wait(0);
     let changes = driver.store.changes_after(after).unwrap();
@@ -36,7 +38,7 @@ fn tokens(driver: &Driver) -> Vec<Revision> {
     shown.holders.iter().map(|hold| hold.token).collect()
 }
 
-/// One who holds alone, and thousands of readers who are let in by its end.
+/// Sets up one exclusive holder, and thousands of readers that wait for it to release.
 fn readers() -> Driver {
     let mut driver = Driver::new();
     acquire(&mut driver, 1, Mode::Exclusive);

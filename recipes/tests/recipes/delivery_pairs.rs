@@ -1,6 +1,8 @@
-//! All that can happen to one receive at once, in every order, for queues and subscriptions: each pair and each three.
+//! Tests races on a single receive from a queue or subscription. Every pair and triple of events is applied in every
+//! order.
 //!
-//! A message was handed to a request with an idempotency key. Whatever happens then, it is with one receiver or done.
+//! At the start, a message has been delivered to a request with an idempotency key. Whatever happens next, the message
+//! must be with exactly one receiver or be done.
 
 use coracle_recipes::{Operation, Outcome, queue, topic};
 use coracle_store::{Action, Attach, Command, ContentType, Idempotency, Millis, Principal, SessionId};
@@ -9,14 +11,14 @@ use crate::driver::{Driver, message};
 
 const VISIBILITY: Option<Millis> = Some(Millis(5_000));
 
-/// One delivery, by the operations on it.
+/// The operations on one delivery.
 struct Delivery {
     give_back: Operation,
     renew: Operation,
     ack: Operation,
 }
 
-/// Receive one message.
+/// A function that receives one message.
 type Receive = fn(&mut Driver, Attach) -> Option<Delivery>;
 
 fn queues(driver: &mut Driver) -> Receive {
@@ -92,7 +94,8 @@ enum With {
     Done,
 }
 
-/// Under the one key by which the first request gives back and its retry takes over; true for who is first.
+/// Applies `action` under the idempotency key that the first request's cleanup and its retry compete for. Returns true
+/// for whichever comes first.
 fn is_first(driver: &mut Driver, action: Action) -> bool {
     let idempotency = Some(Idempotency { key: "back".into(), fingerprint: 0 });
     !driver

@@ -1,5 +1,5 @@
-//! A store as the models drive it: one entry at a time, and restarted from its rows. Beside it another one gets the same
-//! entries and is restarted again and again: they may not differ.
+//! Drives a store for the property tests, one entry at a time, and can restart it from its rows. A second store gets
+//! the same entries and is restarted frequently. The two must never differ.
 
 use coracle_recipes::queue::Message;
 use coracle_recipes::{Condition, Operation, Outcome, Recipes, Refusal};
@@ -16,11 +16,11 @@ pub struct Driver {
     entries: u64,
 }
 
-/// The other store is restarted after so many entries, unless it is large.
+/// The second store is restarted after this many entries, unless it is large.
 const RESTART_EVERY: u64 = 4;
 const LARGE: u64 = 64 * 1024;
 
-/// Why an operation was not done.
+/// Why an operation was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum No {
     Recipe(Refusal),
@@ -67,13 +67,13 @@ impl Driver {
         self.action(Action::One(coracle_store::Operation::OpenSession(open(id)))).is_ok()
     }
 
-    /// These sessions run out in one entry.
+    /// Expires these sessions in one entry.
     pub fn expire(&mut self, ids: &[u64]) {
         let expiry = |id: &u64| Expiry { session: SessionId(*id), generation: 1 };
         self.action(Action::Expire(ids.iter().map(expiry).collect())).unwrap();
     }
 
-    /// These sessions are closed in one transaction, all or none.
+    /// Closes these sessions atomically in one transaction.
     pub fn close(&mut self, ids: &[u64]) -> bool {
         let close = |id: &u64| coracle_store::Operation::CloseSession(SessionId(*id));
         let (conditions, otherwise) = (Vec::new(), Vec::new());
@@ -81,7 +81,7 @@ impl Driver {
         self.action(Action::Transaction(Transaction { conditions, then, otherwise })).is_ok()
     }
 
-    /// Whether a write with this token as its guard would go through.
+    /// Returns whether a write guarded by this fencing token would be accepted.
     pub fn holds(&mut self, lock: &str, token: Revision) -> bool {
         let conditions = vec![Condition::LockHeld(lock.into(), token).encode()];
         let (then, otherwise) = (Vec::new(), Vec::new());
@@ -91,7 +91,7 @@ impl Driver {
         }
     }
 
-    /// Let time go on, and everything happen that waited for it.
+    /// Advances log time and fires all timers that become due.
     pub fn wait(&mut self, millis: u64) {
         self.now.0 += millis;
         while self.store.due().is_some_and(|at| at <= self.now) {
@@ -99,7 +99,7 @@ impl Driver {
         }
     }
 
-    /// As a node does that starts from a checkpoint, or another that gets a snapshot.
+    /// Rebuilds the store from its rows, like a node that starts from a checkpoint or installs a snapshot.
     pub fn restart(&mut self) {
         self.store = restarted(&self.store);
     }
@@ -129,7 +129,7 @@ pub fn attach(id: u64, private: bool) -> Attach {
     if private { Attach::Private(open(id)) } else { Attach::Session(SessionId(id)) }
 }
 
-/// A message with nothing special about it.
+/// Returns a message with default options.
 pub fn message() -> Message {
     Message {
         value: b"x".to_vec().into(),

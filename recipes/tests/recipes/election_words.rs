@@ -1,4 +1,4 @@
-//! The words of the election's conversations.
+//! The commands and output format of the golden tests for elections.
 
 use std::fmt::Write as _;
 
@@ -96,7 +96,7 @@ impl Speech for Words {
         })
     }
 
-    /// `leads cron 4`: that token is of the present term.
+    /// Parses a condition such as `leads cron 4`: the token belongs to the current term.
     fn condition(&self, line: &[&str]) -> Option<Condition> {
         let ["leads", name, token] = line else { return None };
         Some(Condition::Leads((*name).into(), Revision(token.parse().expect("a number"))))

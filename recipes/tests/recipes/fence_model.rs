@@ -1,4 +1,4 @@
-//! Random checks, against the greatest number so far.
+//! Property test of fences: random checks, compared with the greatest token so far.
 
 use coracle_recipes::fence::{self, Operation as Op};
 use coracle_recipes::{Operation, Outcome, Refusal};

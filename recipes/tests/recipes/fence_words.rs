@@ -1,4 +1,4 @@
-//! The words of the fence's conversations.
+//! The commands and output format of the golden tests for fences.
 
 use coracle_recipes::fence;
 use coracle_recipes::{Condition, Operation, Outcome, Refusal};

@@ -1,8 +1,8 @@
-//! The conversations in testdata, replayed. `REWRITE=1` writes what the recipes answer now: review it as a diff.
+//! Runs the golden tests in `testdata`. `REWRITE=1` replaces the expected output with the actual one; review the diff.
 
 use crate::script::Script;
 
-/// Every story of every recipe: one folder each.
+/// Runs every golden file. Each recipe has one folder.
 #[test]
 fn conversations() {
     datadriven::walk("testdata", |file| {

@@ -1,4 +1,4 @@
-//! Random comings and goings, against a map of members; and the division of the work.
+//! Property tests of groups: random joins and leaves, compared with a map of members, and the assignment of slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ const SESSIONS: u64 = 5;
 #[derive(Debug, Clone)]
 enum Step {
     Open(u64),
-    /// A session and whether it is private; `None` keeps the one it is in.
+    /// The option holds a session and whether it is private. `None` keeps the member's current session.
     Join(usize, usize, Option<(u64, bool)>, u8),
     Leave(usize, usize, Option<u64>),
     Expire(Vec<u64>),
@@ -52,7 +52,7 @@ struct Group {
 
 #[derive(Default)]
 struct Model {
-    /// Alive, and whether private.
+    /// The live sessions, and whether each is private.
     sessions: BTreeMap<u64, bool>,
     groups: [Group; 2],
 }
@@ -207,7 +207,7 @@ proptest! {
     }
 }
 
-/// What nodes of different versions have to agree about is written down here once.
+/// Pins the slot assignment, on which nodes of different versions must agree.
 #[test]
 fn the_division_never_changes() {
     let ids = ["a", "b", "c", "worker-1", "é"];

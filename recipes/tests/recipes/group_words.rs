@@ -1,4 +1,4 @@
-//! The words of the group's conversations.
+//! The commands and output format of the golden tests for groups.
 
 use std::fmt::Write as _;
 

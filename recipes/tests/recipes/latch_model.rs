@@ -1,4 +1,4 @@
-//! Random counting down, against a set of ids.
+//! Property test of latches: random count-downs, compared with a set of IDs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -121,7 +121,7 @@ proptest! {
     }
 }
 
-/// Whether the latch was there and closed at an earlier revision.
+/// Returns whether the latch existed and was closed at an earlier revision.
 fn was_closed(driver: &Driver, name: &str, at: coracle_store::Revision) -> bool {
     match driver.store.get_at(&latch::whole(name), at) {
         Ok(Some(record)) => minicbor::decode::<Latch>(&record.value).unwrap().left > 0,

@@ -1,4 +1,4 @@
-//! The words of the latch's conversations.
+//! The commands and output format of the golden tests for latches.
 
 use coracle_recipes::latch::{self, CountDown, Create};
 use coracle_recipes::{Condition, Named, Operation, Outcome, Refusal};

@@ -1,8 +1,8 @@
-//! Replays recorded log entries at each released feature level, and checks that each leaves the state that it left then.
+//! Replays recorded log entries at each released feature level, and checks that they still produce the same state.
 //!
-//! `level-N.lz4` holds the entries, each followed by two bytes of the state hash. When a level is released, `LEVEL_ENDS=1`
-//! writes its file: the entries of the previous level and newly generated ones, hashed under the current rules. Then raise
-//! [`RELEASED`].
+//! `level-N.lz4` holds the entries, each followed by two bytes of the state hash. When a level is released,
+//! `LEVEL_ENDS=1` writes its file: the entries of the previous level and newly generated ones, hashed under the current
+//! rules. Then raise [`RELEASED`].
 
 #![allow(clippy::disallowed_methods, reason = "tests may look around, what they test may not")]
 
@@ -22,14 +22,15 @@ fn file(level: Level) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/levels/level-{}.lz4", level.0))
 }
 
-/// One entry, and where the hash behind it stands.
+/// One recorded entry, and the location of the hash that follows it.
 struct Entry {
     run: u64,
     time: Timestamp,
     command: std::ops::Range<usize>,
 }
 
-/// Run, time and length, little endian, then the command, then the last two bytes of the hash.
+/// Parses a recording. Each entry has its run, time and length (little endian), the command, and the last two bytes of
+/// the state hash.
 fn entries(tape: &[u8]) -> Vec<Entry> {
     let (mut found, mut at) = (Vec::new(), 0);
     while at < tape.len() {
@@ -51,7 +52,7 @@ fn read(level: Level) -> Vec<u8> {
     lz4_flex::decompress_size_prepended(&packed).expect("a whole file")
 }
 
-/// Apply all of a tape; `check` gets the hash behind each entry.
+/// Applies a whole recording, and passes the state hash after each entry to `check`.
 fn replay(tape: &[u8], level: Level, mut check: impl FnMut(usize, &Store, &Entry, [u8; 2])) {
     let mut current: Option<(u64, Store)> = None;
     for (number, entry) in entries(tape).iter().enumerate() {
@@ -80,8 +81,8 @@ fn entries_of_former_levels_leave_what_they_left() {
     }
 }
 
-/// Whatever the recipes can be asked, a user with every verb is answered as in an open cluster, one without any is denied,
-/// and what is counted of it is the same after a restart.
+/// For every recorded operation, a user with all verbs gets the same reply as with authentication disabled, a user with
+/// none is denied, and the bytes counted for a role survive a restart.
 #[test]
 fn every_entry_is_judged() {
     let command = |principal, action| Command { principal, idempotency: None, guards: Vec::new(), action };
@@ -165,7 +166,7 @@ fn every_entry_is_judged() {
     assert!(denied > 5_000, "{denied}");
 }
 
-/// A store that is raised in the middle of its life goes on from what it has.
+/// A store whose feature level is raised in the middle of a run continues with its existing state.
 #[test]
 fn a_raised_level_goes_on_with_what_there_is() {
     let raise = Command {

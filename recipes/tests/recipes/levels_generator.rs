@@ -1,8 +1,8 @@
 //! Generates log entries for the commands that the first recording lacks: claims, etcd v3 and v2, and access control.
 //!
-//! They are mixed into recorded recipe operations, which are reissued by users with different permissions. The output is
-//! stored in `tests/levels`, so changing this module affects only levels that are recorded later. Add the commands of a new
-//! level here before that level is recorded.
+//! They are mixed into recorded recipe operations, which are reissued by users with different permissions. The output
+//! is stored in `tests/levels`, so changing this module affects only levels that are recorded later. Add the commands
+//! of a new level here before that level is recorded.
 
 use coracle_recipes::{Recipes, v2};
 use coracle_store::access::{Basis, Change, Kind, Limits, Names, Password, Role, Rule, Token, User, Verb};
@@ -54,7 +54,7 @@ impl Generator {
         self.entries.push((time, encoded));
     }
 
-    /// Applies `asked` as a random principal, unless it is a duty of the leader.
+    /// Applies `asked` as a random principal, unless it is a command that only the leader issues.
     fn issue(&mut self, time: Timestamp, mut asked: Command) {
         if matches!(asked.action, Action::Expire(_) | Action::Doubt(..) | Action::Advance | Action::Raise(_))
         {

@@ -1,4 +1,5 @@
-//! Random sessions around a semaphore and an election, against models that are lists; and long lines.
+//! Property tests of semaphores and elections: random sessions, compared with list-based models. Also tests long
+//! queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,19 +19,19 @@ enum Step {
     Open(u64),
     Claim {
         session: u64,
-        /// Permits, or the priority.
+        /// The number of permits, or the priority.
         what: u64,
         wait: bool,
         private: bool,
-        /// The limit that a claim on permits brings along.
+        /// The limit that a semaphore claim specifies.
         limit: Option<u64>,
     },
     GiveUp(u64),
     Withdraw(u64),
     Transfer(u64, u64),
-    /// The limit; in an election, resign and stand again.
+    /// Sets a semaphore's limit. In an election, resigns and campaigns again.
     Change(u64),
-    /// End all holds; in an election, the n-th session says something, with the token of the term or another.
+    /// Breaks all holds. In an election, the nth session proclaims, with either the term's token or a wrong one.
     Break(u64, bool),
     Expire(Vec<u64>),
     Close(Vec<u64>),
@@ -63,7 +64,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec(step, 1..60)
 }
 
-/// Who has what, in the order of the grants; who wants what, in the order of the line.
+/// The holders in grant order, and the waiters in queue order.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 struct Line {
     holders: Vec<(u64, u64)>,
@@ -75,7 +76,7 @@ impl Line {
         self.own(session).is_some()
     }
 
-    /// What a session has or wants.
+    /// Returns what a session holds or waits for.
     fn own(&self, session: u64) -> Option<u64> {
         self.holders.iter().chain(&self.waiters).find(|(id, _)| *id == session).map(|(_, what)| *what)
     }
@@ -89,7 +90,7 @@ impl Line {
         self.waiters.retain(|(id, _)| !sessions.contains(id));
     }
 
-    /// The rule in one sentence: while the head of the line fits, it is granted.
+    /// Grants the head of the queue for as long as it fits.
     fn advance(&mut self, fits: impl Fn(&[(u64, u64)], u64) -> bool) {
         while let Some(first) = self.waiters.first().copied().filter(|(_, what)| fits(&self.holders, *what)) {
             self.waiters.remove(0);
@@ -98,11 +99,11 @@ impl Line {
     }
 }
 
-/// A store and what is the same for both: sessions.
+/// The store and the session model, which both recipes share.
 struct Run {
     driver: Driver,
     line: Line,
-    /// Alive, and whether private.
+    /// The live sessions, and whether each is private.
     alive: BTreeMap<u64, bool>,
 }
 
@@ -115,7 +116,7 @@ impl Run {
         self.driver.run(operation).is_ok()
     }
 
-    /// Whether a step about sessions went as it should; `None`: it is about the line.
+    /// Applies a session step and returns whether it behaved as expected. Returns `None` for any other step.
     fn common(&mut self, step: &Step) -> Option<bool> {
         Some(match step {
             Step::Open(id) => {
@@ -149,7 +150,7 @@ impl Run {
         self.line.drop(ids);
     }
 
-    /// Whether a claim of somebody who has none finds its session.
+    /// Returns whether a new claim can attach to its session.
     fn may(&self, session: u64, private: bool) -> bool {
         self.alive.contains_key(&session) != private
     }
@@ -159,7 +160,7 @@ impl Run {
         self.line.waiters.push((session, what));
     }
 
-    /// Private sessions end with their claim; otherwise those live that should.
+    /// Checks that private sessions end with their claims, and that exactly the expected sessions are alive.
     fn assert_sessions(&mut self) {
         let line = &self.line;
         self.alive.retain(|id, private| !*private || line.has(*id));
@@ -167,7 +168,7 @@ impl Run {
         assert_eq!(alive, self.alive.keys().copied().collect::<Vec<_>>());
     }
 
-    /// What was seen at each revision is seen there still, and when everybody is gone nothing is left.
+    /// Checks that reads at past revisions are unchanged, and that no key remains after all sessions end.
     fn finish<S: PartialEq + std::fmt::Debug>(
         &mut self,
         seen: BTreeMap<coracle_store::Revision, S>,
@@ -399,7 +400,7 @@ proptest! {
     }
 }
 
-/// What happens at the head of a full line touches a handful of keys, however long it is.
+/// A change at the head of a full wait queue touches only a few keys, regardless of the queue's length.
 #[test]
 fn the_head_moves_alone() {
     let mut driver = Driver::new();

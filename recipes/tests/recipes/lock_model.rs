@@ -1,4 +1,4 @@
-//! What locks are, in lists: the model that is obviously right.
+//! A reference model of locks, built from plain lists so that it is obviously correct.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ pub const SESSIONS: u64 = 6;
 
 #[derive(Debug, Clone)]
 pub enum Step {
-    /// With the delay that the session asks for.
+    /// Opens a session with this lock delay.
     Open(u64, u64),
     Acquire {
         lock: usize,
@@ -32,22 +32,22 @@ pub enum Step {
         wait: bool,
         private: bool,
     },
-    /// With the token of the hold, with another, or with none.
+    /// Releases with the hold's token, a wrong token, or no token.
     Release(usize, u64, Option<bool>),
     Withdraw(usize, u64),
     Transfer(usize, u64, u64),
     Break(usize, &'static str),
     Configure(usize, Config),
     Wait(u64),
-    /// These run out in one entry.
+    /// Expires these sessions in one entry.
     Expire(Vec<u64>),
-    /// These are closed in one transaction.
+    /// Closes these sessions in one transaction.
     Close(Vec<u64>),
     Compact,
     Restart,
 }
 
-/// What becomes of a step.
+/// The expected result of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Done,
@@ -60,7 +60,7 @@ pub struct Hold {
     pub session: u64,
     pub mode: Mode,
     pub owner: &'static str,
-    /// Revision of the grant.
+    /// The revision of the grant.
     pub at: u64,
     pub ordinal: u64,
     pub count: u64,
@@ -75,14 +75,14 @@ pub struct Wait {
     pub session: u64,
     pub mode: Mode,
     pub owner: &'static str,
-    /// Of a claim on several locks, all of them.
+    /// For a claim on several locks, all of those locks.
     pub together: Vec<usize>,
     converts: bool,
 }
 
 #[derive(Debug, Clone)]
 pub struct Line {
-    /// In the order of the grants.
+    /// The holders in grant order.
     pub holders: Vec<Hold>,
     pub waiters: Vec<Wait>,
     pub config: Config,
@@ -92,7 +92,7 @@ pub struct Line {
 
 #[derive(Debug, Clone)]
 pub struct Model {
-    /// Alive: whether private, and the delay asked for.
+    /// The live sessions, each with whether it is private and with its lock delay.
     pub sessions: BTreeMap<u64, (bool, u64)>,
     pub lines: [Line; 3],
     pub now: u64,
@@ -125,7 +125,7 @@ impl Line {
         self.holders.iter().all(|hold| hold.mode == Mode::Shared && mode == Mode::Shared)
     }
 
-    /// The first in line may hold now, as far as this lock is concerned.
+    /// Returns whether this lock allows its first waiter to be granted now.
     fn admits_first(&self, session: u64, revision: u64) -> bool {
         let Some(first) = self.waiters.first().filter(|first| first.session == session) else { return false };
         let alone = |hold: &Hold| self.holders.len() == 1 && hold.session == session && hold.at < revision;
@@ -139,7 +139,7 @@ impl Line {
         }
     }
 
-    /// The hold of a session is over by itself, and what it wished for with it.
+    /// Ends a session's hold by release or expiry, together with any pending upgrade.
     fn end(&mut self, session: u64, now: u64, expired: bool) {
         if let Some(hold) = self.take(session) {
             if expired {
@@ -163,7 +163,7 @@ impl Model {
         Self { sessions: BTreeMap::new(), lines: std::array::from_fn(|_| Line::new()), now: 1, revision: 0 }
     }
 
-    /// Do a step in an entry of this revision.
+    /// Applies a step as an entry at this revision.
     pub fn step(&mut self, step: &Step, revision: u64) -> Verdict {
         self.revision = revision;
         let before = self.clone();
@@ -179,7 +179,8 @@ impl Model {
         Verdict::Done
     }
 
-    /// Let everybody who waits for nothing give back everything: some never get their turn.
+    /// Returns whether there is a deadlock: some sessions are never served, even if all unblocked ones release
+    /// everything.
     pub fn is_stuck(&self) -> bool {
         let mut model = Self { revision: u64::MAX, ..self.clone() };
         loop {
@@ -198,7 +199,7 @@ impl Model {
         }
     }
 
-    /// Whether each of these waits for the next, and the last for the first, once the step is done.
+    /// Returns whether, after the step, each of these sessions waits for the next, and the last for the first.
     pub fn would_be_a_cycle(&self, step: &Step, cycle: &[Link]) -> bool {
         let mut after = self.clone();
         after.accept(step);
@@ -312,7 +313,7 @@ impl Model {
         }
     }
 
-    /// Stand in these lines; without waiting only if each is free.
+    /// Joins the wait queues of these locks. If `wait` is false, does so only if all of them are free.
     fn join(&mut self, locks: &[usize], claim: impl Fn(usize) -> Wait, wait: bool) -> bool {
         let free = |lock: &usize| {
             let line = &self.lines[*lock];
@@ -412,7 +413,7 @@ impl Model {
         line.granted += 1;
     }
 
-    /// The rule in one sentence: while the first in line may hold, in all the lines it stands in together, it does.
+    /// Grants first waiters for as long as one can be granted in all of the queues in which it waits.
     fn advance(&mut self) {
         let granted = |model: &mut Self, lock: usize| {
             let Some(first) = model.lines[lock].waiters.first().cloned() else { return false };

@@ -1,4 +1,4 @@
-//! Random sessions around three locks, against the model: every way to claim, to give back, to be lost, and to wait.
+//! Property tests of locks. Random sessions acquire, release, expire and wait on three locks, compared with the model.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +20,13 @@ fn millis(most: u64) -> impl Strategy<Value = Millis> {
     prop_oneof![Just(Millis(0)), (1..most).prop_map(Millis)]
 }
 
-/// What happens most.
+/// Which kind of step the generator favors.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mostly {
     All,
-    /// What depends on time, which holds up everything else.
+    /// Steps that depend on time, which block the other steps.
     Times,
-    /// Few sessions that wait for each other, and give little back.
+    /// A few sessions that wait for each other and rarely release.
     Waits,
 }
 
@@ -139,7 +139,7 @@ fn operation(step: &Step, store: &Store) -> Option<Operation> {
     })
 }
 
-/// Do a step; a refusal of locks is told.
+/// Applies a step. A lock rejection is returned in the error.
 fn run(driver: &mut Driver, step: &Step) -> Result<Option<lock::Outcome>, Option<lock::Refusal>> {
     if let Some(operation) = operation(step, &driver.store) {
         return match driver.run(&coracle_recipes::Operation::Lock(operation)) {
@@ -199,7 +199,7 @@ fn assert_line(name: &str, line: &Line, store: &Store) {
     assert!(exclusive == 0 || line.holders.len() == 1, "an exclusive holder is alone");
 }
 
-/// The token of each hold, by its lock, its session and the revision of its grant.
+/// The fencing token of each hold, by lock, session and grant revision.
 #[derive(Default)]
 struct Tokens {
     of: BTreeMap<(usize, u64, u64), Revision>,
@@ -207,8 +207,8 @@ struct Tokens {
 }
 
 impl Tokens {
-    /// A grant has a token that is greater than all before it, in any lock; the guard lets it through once it is held, and not
-    /// a moment longer. What one claim gets of several locks has one token.
+    /// Checks that each grant's token is greater than all earlier ones in any lock, and that a guard accepts it exactly
+    /// while it is held. A claim on several locks has a single token.
     fn check(&mut self, driver: &mut Driver, model: &Model) {
         let (mut standing, mut whose) = (BTreeMap::new(), BTreeMap::new());
         for (lock, line) in model.lines.iter().enumerate() {
@@ -235,7 +235,7 @@ impl Tokens {
     }
 }
 
-/// The turn of each session, as it asks for it.
+/// Checks the claim state that each session sees when it polls.
 fn assert_turns(model: &Model, store: &Store) {
     for session in 1..=SESSIONS {
         for (name, line) in LOCKS.iter().zip(&model.lines) {
@@ -258,7 +258,7 @@ fn assert_turns(model: &Model, store: &Store) {
     }
 }
 
-/// What a view answers about all locks: names, lines, and each session's turn.
+/// Returns everything that a view reports about locks: names, wait queues and each session's claim state.
 fn everything(view: View<'_>) -> impl PartialEq + std::fmt::Debug + use<> {
     let names = lock::names(view, "", None, 100);
     let lines: Vec<_> = names.iter().map(|name| lock::read(view, name, 100)).collect();
@@ -326,7 +326,7 @@ proptest! {
         behaves(steps)?;
     }
 
-    /// Cycles also close by a transfer, an upgrade, and a second request of a session that waits.
+    /// Also covers cycles that are closed by a transfer, an upgrade, or a second request of a waiting session.
     #[test]
     fn nobody_waits_for_itself(steps in steps(Mostly::Waits)) {
         behaves(steps)?;

@@ -1,4 +1,4 @@
-//! Long lines, strange names, full stores.
+//! Edge cases of locks: long wait queues, unusual names and a full store.
 
 use coracle_recipes::lock::{self, Acquire, Claim, Mode, Operation, Outcome, WAITERS};
 use coracle_recipes::{Recipes, Refusal, selection};
@@ -92,7 +92,7 @@ fn a_full_line_moves_without_touching_those_behind() {
     assert_eq!(store.live_bytes(), 0);
 }
 
-/// Looked for among thousands ahead and thousands behind, each of whom stands in the same two lines.
+/// Searches with thousands of waiters ahead and thousands behind, all of them in the same two wait queues.
 #[test]
 fn a_cycle_through_full_lines_is_found_and_none_where_there_is_none() {
     let mut store = Store::new(Box::new(Recipes), Level::NEWEST);

@@ -1,4 +1,4 @@
-//! The words of the lock's conversations.
+//! The commands and output format of the golden tests for locks.
 
 use std::fmt::Write as _;
 
@@ -137,7 +137,7 @@ impl Speech for Words {
         })
     }
 
-    /// `held deploy 4`: that token holds that lock.
+    /// Parses a condition such as `held deploy 4`: the token belongs to a hold of that lock.
     fn condition(&self, line: &[&str]) -> Option<Condition> {
         let ["held", name, token] = line else { return None };
         Some(Condition::LockHeld((*name).into(), Revision(token.parse().expect("a number"))))

@@ -1,4 +1,4 @@
-//! Tests of the recipes: golden conversations, and properties against small models.
+//! Tests of the recipes: golden tests, and property tests against small reference models.
 
 mod barrier_conditions;
 mod barrier_list;

@@ -1,4 +1,4 @@
-//! Random arrivals at a cyclic and at double barriers, against lists of names.
+//! Property tests of cyclic and double barriers: random arrivals, compared with lists of names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ const TIMEOUT: u64 = 1_000;
 #[derive(Debug, Clone)]
 enum Step {
     Open(u64),
-    /// A session and whether it is private; `None` is for good. Whether it waits.
+    /// The option holds a session and whether it is private; `None` means no session. The flag is whether to wait.
     Enter(usize, Option<(u64, bool)>, bool),
     Leave(usize, Option<u64>),
     Withdraw(usize),
@@ -53,20 +53,20 @@ type Party = (&'static str, Option<u64>);
 
 struct Model {
     config: Config,
-    /// Only these may come; anybody if there are none.
+    /// The declared members. If empty, any party may arrive.
     members: Vec<&'static str>,
-    /// Alive, and whether private.
+    /// The live sessions, and whether each is private.
     sessions: BTreeMap<u64, bool>,
     line: Vec<Party>,
     inside: Vec<Party>,
     out: Vec<Party>,
     generation: u64,
     due: Option<u64>,
-    /// What became of each generation of a cyclic barrier.
+    /// The result of each finished generation of a cyclic barrier.
     fates: BTreeMap<u64, bool>,
 }
 
-/// What the model says of a step.
+/// The result that the model expects for a step.
 #[derive(Debug, PartialEq)]
 enum Said {
     Passed(u64),
@@ -89,7 +89,7 @@ impl Model {
         self.due = None;
     }
 
-    /// Everything that follows by itself.
+    /// Applies all transitions that follow automatically from a step.
     fn settle(&mut self) {
         let parties = usize::try_from(self.config.parties).unwrap();
         if self.config.kind == Kind::Double {
@@ -315,7 +315,7 @@ fn assert_room(driver: &Driver, model: &Model) {
     assert_eq!(alive, model.sessions.keys().copied().collect::<Vec<_>>());
 }
 
-/// Everybody who was told to wait learns what became of it, however late it asks.
+/// Checks that every party that had to wait learns the result, however late it polls.
 fn assert_told(driver: &Driver, model: &Model, told: &BTreeMap<(String, u64), Place>) {
     for ((id, generation), place) in told {
         let turn = barrier::poll(driver.store.view(), NAME, id, place);

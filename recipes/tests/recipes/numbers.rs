@@ -1,4 +1,4 @@
-//! The stored numbers of enums that look alike: one in the place of the other would turn stored settings around.
+//! Pins the stored numbers of similar enums. Using one in place of the other would invert stored settings.
 
 use coracle_recipes::{lock, queue, topic};
 

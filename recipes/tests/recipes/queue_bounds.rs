@@ -1,5 +1,5 @@
-//! Random senders and consumers of a queue with bounds: lengths, windows, times to live, back-off, dead letters and back,
-//! against a model that looks at every message every second.
+//! Property test of a queue's limits: maximum length, deduplication, TTLs, backoff, dead letters and redrive. Random
+//! senders and consumers are compared with a model that checks every message every second.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +20,12 @@ const MOST: u32 = 2;
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Each with a dedup id and a time to live in seconds, or without.
+    /// Sends messages, each with an optional dedup ID and an optional TTL in seconds.
     Send(Vec<(Option<u8>, Option<u64>)>),
     Receive(u32),
-    /// The n-th of the receipts ever given, the newest first.
+    /// Acknowledges the nth receipt ever issued, counting from the newest.
     Ack(usize),
-    /// Whether fatal, whether counted.
+    /// The flags are whether the nack is fatal and whether it counts.
     Nack(usize, bool, bool),
     Redrive(u32),
     Purge(bool),
@@ -90,12 +90,12 @@ struct Sent {
 struct Model {
     config: Config,
     now: u64,
-    /// In the order of the sends.
+    /// The messages in send order.
     messages: Vec<Sent>,
-    /// The ids they died with, in the order of the deaths.
+    /// The original IDs of the dead letters, in the order in which they were dead-lettered.
     dead: Vec<MessageId>,
     dropped: u64,
-    /// Whose id it is, and until when.
+    /// The message and the end of the window for each dedup ID.
     known: BTreeMap<u8, (MessageId, u64)>,
 }
 
@@ -108,7 +108,7 @@ impl Model {
         self.messages.iter().position(is_it)
     }
 
-    /// Room for one more; false if nothing gives way.
+    /// Makes space for one more message. Returns false if none can be evicted.
     fn make_place(&mut self) -> bool {
         while self.config.max_length.is_some_and(|most| self.messages.len() as u64 >= most) {
             let oldest = self.messages.iter().position(|sent| sent.state == State::Ready);
@@ -138,7 +138,7 @@ impl Model {
         }
     }
 
-    /// In one second: delays end, then visibilities, then what is too old goes, then what was not to be later than now.
+    /// Advances one second. Delays end first, then visibility timeouts, then the retention, and then TTLs.
     fn second(&mut self) {
         self.now += SECOND;
         let now = self.now;
@@ -341,7 +341,7 @@ proptest! {
     }
 }
 
-/// That there is a configuration stands beside the counts, which come and go with the messages.
+/// The `configured` flag is stored with the counts, which are created and deleted with the messages.
 #[test]
 fn a_configuration_is_in_force_with_messages_and_without() {
     let queue = |driver: &mut Driver, operation| driver.run(&coracle_recipes::Operation::Queue(operation));

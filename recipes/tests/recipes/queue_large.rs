@@ -1,4 +1,4 @@
-//! Queues with a great deal in them: no entry needs more stack or time for that.
+//! Tests that very large queues do not make any single entry use more stack or time.
 
 use coracle_recipes::queue::barrier::Barrier;
 use coracle_recipes::queue::{
@@ -9,7 +9,7 @@ use coracle_store::{Action, Attach, Level, Revision, SessionId};
 use crate::driver::{Driver, message};
 
 const QUEUE: &str = "b";
-/// Less than any thread of a node has.
+/// A smaller stack than any thread of a node has.
 const STACK: usize = 256 * 1024;
 
 fn run(driver: &mut Driver, operation: Operation) -> Outcome {
@@ -43,7 +43,7 @@ fn send_as(driver: &mut Driver, count: usize, message: &Message) {
     driver.action(Action::Compact(driver.store.revision())).unwrap();
 }
 
-/// So many generations of one item are released: the first is worked on, all others are purged.
+/// Releases `count` generations of one item each. The first is in flight, and all others are purged.
 fn purged(level: Level, count: usize) -> (Driver, Receipt) {
     let mut driver = Driver::at(level);
     let barrier = Some(Barrier { size: Some(1), ..Barrier::default() });
@@ -57,7 +57,7 @@ fn purged(level: Level, count: usize) -> (Driver, Receipt) {
     (driver, first)
 }
 
-/// What comes after all that is delivered at once.
+/// Checks that a later generation is delivered immediately.
 fn goes_on(driver: &mut Driver) {
     send(driver, 1);
     let next = receive(driver).expect("it is its turn");
@@ -71,7 +71,8 @@ fn on_a_small_stack(test: fn()) {
     std::thread::Builder::new().stack_size(STACK).spawn(test).unwrap().join().unwrap();
 }
 
-/// An entry of level 1 ends all of them, as it always did: each took a part of the stack, until there was none.
+/// At feature level 1, one entry must still end all of them. Each used to take a stack frame, which overflowed the
+/// stack.
 #[test]
 fn empty_generations_are_passed_over_on_a_small_stack() {
     on_a_small_stack(|| {
@@ -100,7 +101,7 @@ fn empty_generations_are_passed_over_on_a_small_stack() {
     });
 }
 
-/// A generation of which everything was purged is over: it waits for nothing, and nobody has to pass it over.
+/// A fully purged generation ends immediately, so it does not wait and need not be skipped later.
 #[test]
 fn a_purged_generation_is_not_in_line() {
     let (mut driver, first) = purged(Level::NEWEST, 3_000);
@@ -117,7 +118,7 @@ fn a_purged_generation_is_not_in_line() {
     goes_on(&mut driver);
 }
 
-/// All that is due, each entry alone: how many there were.
+/// Fires all due timers, one entry at a time, and returns the number of entries.
 fn entries(driver: &mut Driver) -> usize {
     let mut count = 0;
     while driver.store.due().is_some_and(|at| at.0 <= driver.now.0 + 1) {
@@ -128,7 +129,7 @@ fn entries(driver: &mut Driver) -> usize {
     count
 }
 
-/// So many messages in flight with a session.
+/// Receives `count` messages with a session.
 fn take(driver: &mut Driver, session: u64, count: usize) {
     let terms = Terms { max: 100, visibility: None, bound: true, at_most_once: false, node: None };
     let attach = Attach::Session(SessionId(session));
@@ -144,7 +145,7 @@ fn take(driver: &mut Driver, session: u64, count: usize) {
     }
 }
 
-/// What is deleted is gone for everybody at once, and nothing of it comes back, whatever happens meanwhile.
+/// A deleted queue is empty for all readers at once, and none of its messages returns, whatever happens during cleanup.
 #[test]
 fn a_large_queue_is_deleted_at_once() {
     let mut driver = Driver::new();
@@ -175,7 +176,7 @@ fn a_large_queue_is_deleted_at_once() {
     assert_eq!((driver.store.due(), driver.store.live_bytes()), (None, 0), "no ghosts");
 }
 
-/// A worker dies with much that was large, for the last time: it is copied by several entries, and nothing gets lost.
+/// A worker crashes with many large messages on their last attempt. Several entries dead-letter them, and none is lost.
 #[test]
 fn large_messages_die_one_after_the_other() {
     let mut driver = Driver::new();
@@ -194,7 +195,7 @@ fn large_messages_die_one_after_the_other() {
     assert_eq!((seen.ready, seen.delayed, seen.in_flight, seen.bytes), (0, 0, 0, 0));
 }
 
-/// A paused queue goes on: who has waited longest is served first, also before those who come while it is assigned.
+/// When a paused queue resumes, receivers are served in arrival order, ahead of any that arrive during the assignment.
 #[test]
 fn many_receivers_are_served_in_their_order() {
     let mut driver = Driver::new();

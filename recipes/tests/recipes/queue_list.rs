@@ -1,14 +1,14 @@
-//! The model of a queue: a list of messages, a line of receivers, what they were assigned.
+//! A reference model of a queue: a list of messages, the waiting receivers, and their assignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_recipes::queue::{MessageId, Receipt, Ticket};
 
-/// From a delivery until the message is visible again, in milliseconds.
+/// The visibility timeout, in milliseconds.
 pub const VISIBILITY: u64 = 10_000;
-/// What is assigned and not collected in this time is given back, in milliseconds.
+/// How long a receiver has to collect its assignment, in milliseconds.
 pub const COLLECT: u64 = 1_000;
-/// Failed deliveries that make a dead letter.
+/// The number of failed deliveries after which a message is dead-lettered.
 pub const MOST: u32 = 2;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -33,7 +33,7 @@ pub struct Waiter {
     pub session: u64,
     pub max: u32,
     pub private: bool,
-    /// Its messages are visible again after a time, too.
+    /// Whether its messages also have a visibility timeout.
     pub timed: bool,
 }
 
@@ -47,22 +47,22 @@ pub struct Model {
     pub messages: Vec<Sent>,
     pub line: Vec<Waiter>,
     pub parcels: Vec<(Waiter, Vec<MessageId>)>,
-    /// Until when they are collected.
+    /// The deadline for collecting each assignment.
     pub until: BTreeMap<Ticket, u64>,
-    /// As they were.
+    /// The dead letters, with their original attributes.
     pub dead: Vec<Sent>,
     pub next_private: u64,
 }
 
 impl Model {
-    /// In the order of delivery.
+    /// Returns the indexes of the messages in delivery order.
     pub fn sorted(&self) -> Vec<usize> {
         let mut order: Vec<usize> = (0..self.messages.len()).collect();
         order.sort_by_key(|at| (9 - self.messages[*at].priority, self.messages[*at].id));
         order
     }
 
-    /// The first message that may be delivered: of each group only its first, and none while one is out.
+    /// Returns the first deliverable message. Only a group's first message qualifies, and none while one is in flight.
     pub fn front(&self) -> Option<usize> {
         if self.paused {
             return None;
@@ -117,7 +117,7 @@ impl Model {
         }
     }
 
-    /// What a delivery becomes once its consumer has it.
+    /// Returns the state of a message once its consumer has received it.
     pub fn departed(&self, delivery: u64, session: Option<u64>, timed: bool) -> State {
         let until = (timed || session.is_none()).then_some(self.now + VISIBILITY);
         State::Flight { delivery, until, session, ticket: None }
@@ -160,7 +160,8 @@ impl Model {
         }
     }
 
-    /// The one consumer lets another take over: what it has returns, collected or not, and its receivers wait again.
+    /// Changes the active consumer. The old one's messages are requeued, collected or not, and its receivers wait
+    /// again.
     pub fn take_over(&mut self, from: u64, to: u64) {
         let its = |message: &Sent| matches!(message.state, State::Flight { session: Some(session), ticket: None, .. } if session == from);
         while let Some(at) = self.messages.iter().position(its) {
@@ -175,7 +176,7 @@ impl Model {
         self.active = Some(to);
     }
 
-    /// It let a message time out. Without another in line it stays.
+    /// Replaces an active consumer that let a message time out, unless no other session is waiting.
     fn depose(&mut self, session: u64) {
         if let Some(next) = self.line.iter().find(|waiter| waiter.session != session) {
             self.take_over(session, next.session);
@@ -206,7 +207,7 @@ impl Model {
         self.assign(revision);
     }
 
-    /// What has become due, in the order of time; each alone.
+    /// Advances time, and handles whatever becomes due one at a time, in order.
     pub fn tick(&mut self, by: u64, revision: u64) {
         self.now += by;
         loop {

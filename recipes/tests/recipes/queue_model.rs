@@ -1,4 +1,4 @@
-//! Random producers, consumers and time around one queue, against a model that is a list of messages.
+//! Property test of one queue: random producers, consumers and time steps, compared with a list of messages.
 
 use std::collections::BTreeSet;
 
@@ -26,24 +26,25 @@ enum Step {
     Open(u64),
     Expire(Vec<u64>),
     Close(u64),
-    /// How many, priority, group, delay in seconds.
+    /// The fields are the count, priority, group and delay in seconds.
     Send(usize, u8, Option<u8>, u64),
-    /// Session, how many, whether to wait, whether there is a visibility beside the session.
+    /// The fields are the session, the count, whether to wait, and whether to use a visibility timeout with the
+    /// session.
     Receive(Option<u64>, u32, bool, bool),
-    /// The n-th waiter or parcel.
+    /// Collects for the nth waiter or assignment.
     Collect(usize),
     Leave(usize),
-    /// The n-th delivery known.
+    /// Acknowledges the nth known delivery.
     Ack(usize),
-    /// Whether fatal, counted, delay in seconds.
+    /// After the delivery, the fields are whether it is fatal, whether it counts, and the delay in seconds.
     Nack(usize, bool, bool, u64),
     Renew(usize),
     Remove(usize),
-    /// To another session, whoever consumes.
+    /// Transfers the active consumer's role to this session.
     Transfer(u64),
     Redrive(u32),
     Purge(bool),
-    /// The queue, which is configured again.
+    /// Deletes the queue and configures it again.
     Delete,
     Pause(bool),
     Tick(u64),
@@ -94,7 +95,7 @@ fn restart(store: &Store) -> Store {
 struct Run {
     store: Store,
     model: Model,
-    /// Every receipt ever given, the newest first.
+    /// Every receipt ever issued, newest first.
     receipts: Vec<Receipt>,
     acked: BTreeSet<MessageId>,
 }
@@ -340,7 +341,7 @@ impl Run {
         self.queue(Operation::Configure(QUEUE.into(), Some(config))).unwrap();
     }
 
-    /// They come back as what they were, in the order in which they were sent first.
+    /// Redrives dead letters, which must keep their original attributes and send order.
     fn redrive(&mut self, limit: u32, revision: u64) -> Result<(), TestCaseError> {
         let wanted = queue::Messages { state: None, after: None, limit: limit as usize };
         let letters = queue::messages(self.store.view(), "q.dead", &wanted);
@@ -462,7 +463,7 @@ impl Run {
         Ok(())
     }
 
-    /// When everybody has gone, nothing is left.
+    /// Checks that no key remains after all clients have gone.
     fn clean_up(&mut self) -> Result<(), TestCaseError> {
         let ids: Vec<u64> = self.model.sessions.keys().copied().collect();
         let expiry = |id: &u64| Expiry { session: SessionId(*id), generation: 1 };

@@ -1,4 +1,4 @@
-//! The words of the queues' conversations.
+//! The commands and output format of the golden tests for queues.
 
 use std::fmt::Write as _;
 
@@ -431,7 +431,7 @@ fn receipts(words: &mut script::Words, queue: Box<str>) -> Receipts {
     Receipts { queue, receipts, all: words.flag("all") }
 }
 
-/// `4-0.5`: message 4-0 as delivered at revision 5.
+/// Parses a receipt such as `4-0.5`: message 4-0 as delivered at revision 5.
 fn receipt(text: &str) -> Receipt {
     let (id, delivery) = text.split_once('.').expect("id.delivery");
     Receipt { id: id.parse().expect("an id"), delivery: Revision(delivery.parse().expect("a revision")) }

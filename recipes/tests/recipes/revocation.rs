@@ -1,4 +1,4 @@
-//! Revoked waiters in the state machine alone, as when their node is dead and takes nothing back.
+//! Tests that the state machine removes revoked waiters by itself, as it must when their node is down.
 
 use coracle_recipes::{Operation, Turn, lock, queue};
 use coracle_store::access::{Basis, Change, Kind, Names, Role, Rule, Token, Verb};
@@ -13,7 +13,7 @@ use crate::driver::{Driver, open};
 
 const TTL: u64 = 5_000;
 
-/// Each of these has a token, and the session with its number. Only that of `OLD` expires.
+/// Each of these principals has an access token and a session with its number. Only the token of `OLD` expires.
 const HOLDER: u8 = 1;
 const OLD: u8 = 2;
 const NEXT: u8 = 3;

@@ -1,9 +1,11 @@
-//! The language of the golden conversations: what all recipes share.
+//! The interpreter of the golden test language, with the commands that all recipes share.
 //!
-//! One stanza is one entry or one question. Time moves only by `at=`; what waits for it happens in an `advance`, as it
-//! does in a cluster. Sessions go by name. Under the reply stands what the entry did, as people are told it.
-//! Operations of a transaction and guards are input lines. The words of a recipe are in a file of its own, which
-//! [`RECIPES`] lists; they are told apart by their arguments.
+//! Each stanza is one log entry or one query. Time only moves with `at=`, and timers only fire in an `advance`, as in a
+//! cluster. Sessions are referred to by name. The output is the reply, followed by the descriptions of the entry's
+//! events. Guards and the operations of a transaction are given as input lines.
+//!
+//! Each recipe's commands are in its own `golden_commands` module, which [`RECIPES`] lists. Commands with the same name
+//! are distinguished by their arguments.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,7 +18,7 @@ use coracle_store::{
 };
 use datadriven::TestCase;
 
-/// Every recipe's words, one line each.
+/// The commands of every recipe.
 #[rustfmt::skip]
 const RECIPES: &[&dyn Speech] = &[
     &crate::barrier_words::Words,
@@ -32,15 +34,16 @@ const RECIPES: &[&dyn Speech] = &[
     &crate::topic_words::Words,
 ];
 
-/// The words of one recipe. Each answers `None` to what is not its own, without taking an argument.
+/// The golden test commands of one recipe. For input of another recipe, a method returns `None` and consumes no
+/// argument.
 pub trait Speech {
-    /// Something to look at.
+    /// Runs a read-only query and formats the result.
     fn question(&self, script: &mut Script, words: &mut Words) -> Option<String>;
-    /// Something to do.
+    /// Parses a command into an operation.
     fn operation(&self, script: &mut Script, words: &mut Words) -> Option<coracle_recipes::Operation>;
     fn outcome(&self, script: &Script, outcome: &Outcome) -> Option<String>;
     fn refusal(&self, script: &Script, refusal: &Refusal) -> Option<String>;
-    /// A guard or compare, such as `held deploy 4`.
+    /// Parses a guard or comparison, such as `held deploy 4`.
     fn condition(&self, line: &[&str]) -> Option<coracle_recipes::Condition>;
 }
 
@@ -50,7 +53,7 @@ pub struct Script {
     sessions: Vec<String>,
 }
 
-/// A verb with its arguments; what is left over is a mistake.
+/// A command's verb and arguments. An argument that is not consumed fails the test.
 pub struct Words {
     pub verb: String,
     args: BTreeMap<String, Vec<String>>,
@@ -199,7 +202,7 @@ impl Script {
         }
     }
 
-    /// `session=NAME`, or `private=NAME` for one opened in the same entry.
+    /// Parses `session=NAME`, or `private=NAME` for a session that is opened in the same entry.
     pub fn attach(&mut self, words: &mut Words) -> Attach {
         match words.maybe("private") {
             Some(name) => Attach::Private(self.open(&name)),

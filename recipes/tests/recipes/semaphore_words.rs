@@ -1,4 +1,4 @@
-//! The words of the semaphore's conversations.
+//! The commands and output format of the golden tests for semaphores.
 
 use std::fmt::Write as _;
 
@@ -97,7 +97,7 @@ impl Speech for Words {
         })
     }
 
-    /// `permits pool 4`: that token holds permits of that semaphore.
+    /// Parses a condition such as `permits pool 4`: the token belongs to a hold of that semaphore.
     fn condition(&self, line: &[&str]) -> Option<Condition> {
         let ["permits", name, token] = line else { return None };
         Some(Condition::PermitsHeld((*name).into(), Revision(token.parse().expect("a number"))))

@@ -1,4 +1,4 @@
-//! Random lives of a few instances, against a model that looks at everything every time.
+//! Property test of services: random lifecycles of a few instances, compared with a model that recomputes everything.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ const IDS: [&str; 3] = ["x", "x\0", "y"];
 const SESSIONS: u64 = 4;
 const TTL: Millis = Millis(10_000);
 
-/// Which instance, and of which generation the caller believes it to be: 0 of none, 1 of the present, 2 of an old one.
+/// A service, an instance, and the generation that the caller sends: 0 for none, 1 for the current one, 2 for an old
+/// one.
 type Whom = (usize, usize, u8);
 
 #[derive(Debug, Clone)]
@@ -30,12 +31,12 @@ enum Step {
     Deregister(Whom),
     Drain(Whom, u64),
     Report(Whom, bool),
-    /// These run out in one entry.
+    /// Expires these sessions in one entry.
     Expire(Vec<u64>),
     Close(u64),
     Configure(usize, u64, u16),
     Reset(usize),
-    /// So much later, what is due happens.
+    /// Advances time by this much and fires the due timers.
     Advance(u64),
     Restart,
 }
@@ -80,13 +81,13 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 #[derive(Default)]
 struct Model {
     now: u64,
-    /// Alive, and whether private.
+    /// The live sessions, and whether each is private.
     sessions: BTreeMap<u64, bool>,
     instances: BTreeMap<(usize, usize), Instance>,
-    /// Number of errors, time of the last.
+    /// The number of errors and the time of the last one.
     strikes: BTreeMap<(usize, usize), (u16, u64)>,
     settings: [Option<Settings>; 2],
-    /// Generations that are over, newest last.
+    /// The generations that have ended, newest last.
     old: BTreeMap<(usize, usize), u64>,
 }
 
@@ -132,7 +133,7 @@ impl Model {
         self.settings[service].clone().unwrap_or_default()
     }
 
-    /// A private session is there for its one use.
+    /// Ends the private sessions that are no longer used.
     fn tidy(&mut self) {
         let used = |id: u64, instances: &BTreeMap<(usize, usize), Instance>| {
             instances.values().any(|it| it.lost.is_none() && it.session() == Some(SessionId(id)))

@@ -1,4 +1,4 @@
-//! Whom a pool picks: shares, turns, keys; and that it follows its service.
+//! Tests of picking from a pool: weights, round robin, sticky keys and incremental updates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ fn wish(strategy: Strategy) -> Wish {
     Wish { strategy, key: "".into(), zone: None, count: 1, exclude: BTreeSet::new() }
 }
 
-/// How often each is picked.
+/// Counts how often each instance is picked.
 fn tally(pool: &mut Pool, wish: &Wish, times: u64, now: u64) -> BTreeMap<String, u64> {
     let (mut cursor, mut tally) = (0, BTreeMap::new());
     for random in 0..times {
@@ -180,7 +180,7 @@ fn steps() -> impl Generator<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(crate::runs::runs(100))]
 
-    /// Followed change by change, a pool picks exactly those that a look at everything would find.
+    /// An incrementally updated pool picks exactly the instances that a full scan would find.
     #[test]
     fn a_pool_is_a_filtered_list(steps in steps(), zone in 0..3_u8, excluded in prop::collection::btree_set(0..12_u8, 0..4)) {
         let mut pool = empty();

@@ -1,4 +1,4 @@
-//! Many instances: the limit, the cost of one among them, all of them lost at once.
+//! Edge cases with many instances: the limit, the cost of changing one, and losing all at once.
 
 use coracle_recipes::service::{
     self, Description, INSTANCES, Named, News, Operation, Outcome, Refusal, Register, Status,

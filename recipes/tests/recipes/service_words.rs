@@ -1,4 +1,4 @@
-//! The words of the services' conversations.
+//! The commands and output format of the golden tests for services.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -164,7 +164,7 @@ fn description(words: &mut script::Words) -> Description {
     }
 }
 
-/// `meta=owner.ann`
+/// Parses pairs such as `meta=owner.ann`.
 fn pairs(text: Option<String>) -> BTreeMap<Box<str>, Box<str>> {
     let pair = |text: String| {
         let (name, value) = text.split_once('.').expect("name.value");

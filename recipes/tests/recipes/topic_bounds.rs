@@ -1,4 +1,5 @@
-//! No entry and no look at topics takes longer for what lies there: counted in rows, so on any machine.
+//! Tests that the cost of topic entries and reads does not depend on the stored data. It is counted in rows, so the
+//! results are the same on every machine.
 
 use coracle_recipes::topic::{
     self, Draft, Lags, Nack, Name, Operation, Position, Publish, Receipt, Receive, Received, Retention,
@@ -10,7 +11,7 @@ use coracle_store::{Action, Attach, ContentType, SessionId};
 
 use crate::driver::{Driver, No};
 
-/// Rows of one entry, whatever lies there, in both stores of the driver.
+/// Maximum number of rows for one entry, across both of the driver's stores.
 const ROWS: u64 = 24_000;
 
 fn run(driver: &mut Driver, operation: Operation) -> Result<topic::Outcome, No> {
@@ -54,7 +55,7 @@ fn receive(driver: &mut Driver, from: &Name, attach: Attach) -> Received {
     received
 }
 
-/// Let time go on; no entry takes long.
+/// Advances time, and checks that no entry exceeds the row limit.
 fn wait(driver: &mut Driver, millis: u64) {
     let until = driver.now.after(coracle_store::Millis(millis));
     while let Some(at) = driver.store.due().filter(|at| *at <= until) {
@@ -81,7 +82,7 @@ fn lags(driver: &Driver, subject: &str, names: &[Name]) -> Vec<topic::Lag> {
     }
 }
 
-/// Counted together, each is as far behind as if it were counted alone.
+/// Counting lags together gives the same results as counting each subscription alone.
 #[test]
 fn subscriptions_are_counted_in_short_looks() {
     let mut driver = Driver::new();
@@ -112,7 +113,7 @@ fn subscriptions_are_counted_in_short_looks() {
     assert!(lag.messages == 10_000 && lag.more);
 }
 
-/// Thousands of deliveries are forgotten at once for whoever looks, and bit by bit in the log.
+/// Thousands of discarded deliveries disappear for readers at once, and are deleted in batches.
 #[test]
 fn what_was_handed_out_is_forgotten_in_slices() {
     let mut driver = Driver::new();
@@ -169,7 +170,8 @@ fn what_was_handed_out_is_forgotten_in_slices() {
     assert!(left.all(|(key, _)| key.name().starts_with(&[0, 1])), "nothing is left under the names");
 }
 
-/// A session dies with all that it can hold, each on its last delivery: all of it is dead at once, and published soon.
+/// A session crashes with the maximum number of deliveries, each on its last attempt. All count as dead at once, and
+/// are published in batches.
 #[test]
 fn the_dead_are_buried_in_slices() {
     let mut driver = Driver::new();
@@ -191,7 +193,7 @@ fn the_dead_are_buried_in_slices() {
     assert_eq!((dead.count, dead.last_seq), (900, 900));
 }
 
-/// The topics that are remembered when they are gone are a bounded number; the others begin behind them.
+/// The number of tombstones is bounded. Topics without one start after the evicted ones.
 #[test]
 fn the_gone_take_a_bounded_room() {
     let mut driver = Driver::new();

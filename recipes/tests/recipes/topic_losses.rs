@@ -1,4 +1,4 @@
-//! Readers are told of losses when there were any, and only then: where many topics, keys or letters are involved.
+//! Tests that readers are told about a gap exactly when there is one, with many topics, keys or dead letters.
 
 use coracle_recipes::topic::{
     self, Draft, Name, Operation, Publish, Receive, Received, Retention, Settings, Start,
@@ -44,7 +44,7 @@ fn filtered(filter: &str) -> Settings {
     Settings { filter: Some(filter.into()), ..Settings::default() }
 }
 
-/// Of thousands of topics that were gone before it, nobody remembers to whom they mattered.
+/// Thousands of topics were deleted earlier, and it is no longer known which patterns they matched.
 #[test]
 fn a_quiet_pattern_is_not_told_of_the_topics_of_others() {
     let mut driver = Driver::new();
@@ -60,7 +60,7 @@ fn a_quiet_pattern_is_not_told_of_the_topics_of_others() {
     }
 }
 
-/// Which keys a topic had is known for a while after its end, in a bounded room.
+/// The lost keys of a deleted topic are remembered for a while, in bounded space.
 #[test]
 fn a_filter_is_told_of_its_own_keys_when_topics_are_gone() {
     let mut driver = Driver::new();
@@ -82,7 +82,7 @@ fn a_filter_is_told_of_its_own_keys_when_topics_are_gone() {
     assert!(rows < 2_500 + 260, "{rows} rows");
 }
 
-/// What was given up waits to be published among the dead, and meanwhile retention takes it.
+/// Retention removes messages that are waiting to be published as dead letters.
 #[test]
 fn letters_that_are_lost_are_told() {
     let mut driver = Driver::new();

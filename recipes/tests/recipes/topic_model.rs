@@ -1,11 +1,11 @@
-//! What topics and subscriptions should do, as one list of messages.
+//! A reference model of topics and subscriptions, as one list of messages.
 
 use std::collections::BTreeMap;
 
 use coracle_recipes::topic::{self, Name, Position, Receipt, Retention};
 use coracle_store::Revision;
 
-/// Subject, name, most deliveries, filter; as their keys lie in the store.
+/// The subject, name, `max_deliveries` and filter of each subscription, in the order of their keys in the store.
 pub const SUBSCRIPTIONS: [(&str, &str, u64, Option<&str>); 5] = [
     ("*", "x", 0, None),
     (">", "f", 0, Some("k")),
@@ -13,10 +13,10 @@ pub const SUBSCRIPTIONS: [(&str, &str, u64, Option<&str>); 5] = [
     ("a", "s", 2, None),
     ("a.>", "y", 1, None),
 ];
-/// Of all of them, in seconds.
+/// The visibility timeout of all subscriptions, in seconds.
 pub const VISIBILITY: u64 = 3;
 
-/// Key, ttl, body, and the subscriptions that gave it up.
+/// A message to publish: its key, TTL and body, and the subscriptions that dead-lettered it.
 pub type New = (Option<String>, Option<u64>, String, Vec<usize>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,28 +28,28 @@ pub struct Kept {
     pub expires: Option<u64>,
     pub body: String,
     pub size: u64,
-    /// The subscriptions that gave it up, one after the other.
+    /// The subscriptions that dead-lettered the message, in order.
     pub dead: Vec<usize>,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct Log {
     pub last: u64,
-    /// Of the newest message that retention took.
+    /// The seq of the newest message that retention removed.
     pub floor: u64,
-    /// It has messages or settings.
+    /// Whether the topic has messages or settings.
     pub there: bool,
-    /// The last seq when it came.
+    /// The last seq when the topic was created.
     pub born: u64,
 }
 
-/// A message that retention took.
+/// A message that retention removed.
 #[derive(Debug, Clone)]
 pub struct Taken {
     pub message: Kept,
-    /// In the order in which they were taken.
+    /// The loss number, in order of removal.
     pub number: u64,
-    /// It is known which key it had.
+    /// Whether the message's key was recorded.
     pub named: bool,
 }
 
@@ -71,9 +71,9 @@ pub struct Durable {
     pub consumer: Option<u64>,
     pub gaps: u64,
     pub told: u64,
-    /// Losses up to this one were told.
+    /// All losses up to this number have been reported.
     pub heard: u64,
-    /// What was taken while it was in flight or had come back, to be told.
+    /// The range of messages that retention removed while they were in flight or requeued. It has yet to be reported.
     pub missed: Option<(u64, u64)>,
     pub dead: u64,
 }
@@ -81,12 +81,12 @@ pub struct Durable {
 #[derive(Default)]
 pub struct Model {
     pub now: u64,
-    /// All messages of all topics, in the one order.
+    /// All messages of all topics, in the global order.
     pub all: Vec<Kept>,
     pub logs: BTreeMap<String, Log>,
     pub bounds: BTreeMap<String, Retention>,
     pub taken: Vec<Taken>,
-    /// There was a subscription with a filter.
+    /// Whether any subscription has had a filter.
     pub filters: bool,
     pub subscriptions: BTreeMap<usize, Durable>,
     pub sessions: Vec<u64>,
@@ -151,7 +151,7 @@ impl Model {
             || bounds.max_bytes.is_some_and(|most| bytes > most)
     }
 
-    /// Whether a publish alone is within the bounds.
+    /// Returns whether a publish would fit into the empty topic.
     pub fn fits(&self, topic: &str, items: &[New]) -> bool {
         let bounds = self.bounds(topic);
         let bytes: u64 = items.iter().map(|(key, _, body, _)| size(key.as_ref(), body)).sum();
@@ -176,7 +176,7 @@ impl Model {
         self.taken.len() as u64
     }
 
-    /// Topics without messages and settings are gone; their seqs go on, and what they lost is not forgotten.
+    /// Deletes the topics without messages and settings. Their seqs continue, and their losses are remembered.
     pub fn forget(&mut self) {
         for (name, log) in &mut self.logs {
             if !self.all.iter().any(|kept| kept.topic == *name) && !self.bounds.contains_key(name) {
@@ -185,7 +185,7 @@ impl Model {
         }
     }
 
-    /// What a reader at a place has lost since he heard of the loss `heard`.
+    /// Returns the gap of a reader at a position that has seen the losses up to `heard`.
     pub fn lost(
         &self,
         subject: &str,
@@ -209,7 +209,7 @@ impl Model {
         Some((after.seq, missed.map(|place| place.seq).max()?))
     }
 
-    /// What was handed out and not settled is not there: a loss, if it was taken.
+    /// Returns the gap for a delivered but unsettled message that no longer exists, if retention removed it.
     fn missed(&self, of: usize, message: &Kept) -> Option<(u64, u64)> {
         let it = |taken: &Taken| taken.message.topic == message.topic && taken.message.place == message.place;
         let Position { revision, seq, .. } = message.place;
@@ -358,7 +358,7 @@ impl Model {
         }
     }
 
-    /// Sessions end; those that are closed say good-bye, and what they had not settled did not fail.
+    /// Ends sessions. If they were closed cleanly, their unsettled deliveries do not count as failures.
     pub fn end(&mut self, sessions: &[u64], closed: bool, revision: u64) {
         self.sessions.retain(|id| !sessions.contains(id));
         let subscriptions: Vec<_> = self.subscriptions.keys().copied().collect();
@@ -377,7 +377,7 @@ impl Model {
     }
 }
 
-/// What a receive should answer: topic, place, body and number of the delivery; and the gap.
+/// The expected result of a receive: each delivery's topic, position, body and attempt number, and the gap.
 pub type Got = (Vec<(String, Position, String, u64)>, Option<(u64, u64)>);
 
 fn together(one: Option<(u64, u64)>, other: Option<(u64, u64)>) -> Option<(u64, u64)> {
@@ -385,7 +385,7 @@ fn together(one: Option<(u64, u64)>, other: Option<(u64, u64)>) -> Option<(u64, 
     Some((one.0.min(other.0), one.1.max(other.1)))
 }
 
-/// Whether a receiver at a place has still to look at a message: a pattern looks at all topics.
+/// Returns whether a receiver at a position has yet to scan a message. A pattern scans all topics.
 pub fn ahead(subject: &str, after: Position, kept: &Kept) -> bool {
     if topic::is_pattern(subject) {
         return kept.place > after;

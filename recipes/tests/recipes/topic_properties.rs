@@ -1,4 +1,4 @@
-//! Random publishers, readers and receivers around a few topics, against the model.
+//! Property test of topics: random publishers, readers and receivers on a few topics, compared with the model.
 
 use coracle_recipes::topic::{
     self, Draft, Nack, Operation, Overflow, Position, Publish, Reach, Receipt, Receive, Retention, Settings,
@@ -20,18 +20,18 @@ const SUBJECTS: [&str; 8] = ["a", "a.b", "b", "*", "a.>", ">", "a.dead", "none"]
 const KEYS: [&str; 2] = ["k", "l"];
 const SESSIONS: u64 = 2;
 
-/// A message with a key and a ttl in seconds, or without.
+/// A message with an optional key and an optional TTL in seconds.
 type Item = (Option<usize>, Option<u64>);
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Messages, each with a key and a ttl in seconds, or without.
+    /// Publishes messages to a topic.
     Publish(usize, Vec<Item>, Option<u64>),
-    /// One entry publishes to several topics.
+    /// Publishes to several topics in one entry.
     Together(Vec<usize>),
     Configure(usize, Option<[Option<u64>; 4]>, bool),
     Delete(usize),
-    /// From the first message on; exclusive.
+    /// The flags are whether to start from the first message and whether the subscription is exclusive.
     Subscribe(usize, bool, bool),
     Unsubscribe(usize),
     Seek(usize, u64),
@@ -41,7 +41,7 @@ enum Step {
         max: u64,
         at_most_once: bool,
     },
-    /// The n-th of the receipts ever given, and what to do with it: ack, nack, nack later, fatal, renew.
+    /// Settles the nth receipt ever issued. The second field selects ack, nack, delayed nack, fatal nack or renew.
     Settle(usize, u8),
     Open(u64),
     Expire(Vec<u64>),
@@ -96,9 +96,9 @@ fn draft((key, ttl, body, _): &New) -> Draft {
 struct Run {
     store: Store,
     model: Model,
-    /// Every receipt ever given, with its subscription.
+    /// Every receipt ever issued, with its subscription.
     receipts: Vec<(usize, Receipt)>,
-    /// What was handed out and acknowledged: never again, until a seek.
+    /// The acknowledged deliveries. They must not be delivered again, except after a seek.
     acked: Vec<(usize, String, u64)>,
 }
 
@@ -347,7 +347,7 @@ impl Run {
         }
     }
 
-    /// What is there is what should be; `closely`: however it is asked for.
+    /// Compares the store with the model. With `closely`, every way of reading is checked.
     fn compare(&self, closely: bool) {
         let view = self.store.view();
         let all = Reach { messages: usize::MAX, bytes: usize::MAX, looks: usize::MAX, whole: false };

@@ -1,4 +1,5 @@
-//! The words of the topics' conversations. In the arguments, `ANY` and `REST` stand for `*` and `>`.
+//! The commands and output format of the golden tests for topics. In arguments, `ANY` stands for `*` and `REST` for
+//! `>`.
 
 use std::fmt::Write as _;
 
@@ -272,7 +273,7 @@ fn retention(words: &mut script::Words) -> Option<Retention> {
     })
 }
 
-/// `from=new|first|last`, `after=POSITION`, `time=SECONDS`; the beginning otherwise.
+/// Parses `from=new|first|last`, `after=POSITION` or `time=SECONDS`. The default is the beginning.
 fn start(view: coracle_store::View<'_>, subject: &str, words: &mut script::Words) -> Position {
     if let Some(after) = words.number("after") {
         return if topic::is_pattern(subject) {
@@ -315,7 +316,7 @@ fn place(script: &Script, words: &mut script::Words) -> Start {
     }
 }
 
-/// `revision-number-seq-delivered`, as the answer of a receive shows it.
+/// Parses receipts of the form `revision-number-seq-delivered`, as the output of a receive shows them.
 fn receipts(words: &mut script::Words, name: &str) -> Vec<Receipt> {
     let parse = |text: &String| {
         let numbers: Vec<u64> = text.split('-').map(|part| part.parse().expect("a number")).collect();

@@ -1,4 +1,4 @@
-//! Traps that were real bugs of others, across the recipes. Those of one recipe stand in its conversations.
+//! Edge cases across recipes that were real bugs in other systems. Those of a single recipe are in its golden tests.
 
 use coracle_recipes::queue::{self, Config, MessageId, Nack, Receipt, Receipts, Receive, Send, Terms};
 use coracle_recipes::topic::{self, Draft, Publish, Settings as Durable, Settle, Start};
@@ -134,7 +134,7 @@ fn enter(barrier: &str) -> Operation {
     }))
 }
 
-/// Whoever cannot add anything can still give back everything, of every recipe; then there is room again.
+/// When the store is full, every recipe can still release what it holds, which frees space again.
 #[test]
 fn quota_full_then_ack() {
     let mut driver = Driver::new();
@@ -231,7 +231,7 @@ fn quota_full_then_ack() {
     send(&mut driver, message(None)).unwrap();
 }
 
-/// Timers are keys: those of before a restart run out after it, and those that were taken back do not.
+/// Timers are keys, so they survive a restart, and canceled timers stay canceled.
 #[test]
 fn timers_of_before_a_restart_run_out_after_it() {
     let mut driver = Driver::new();
@@ -257,7 +257,7 @@ fn timers_of_before_a_restart_run_out_after_it() {
     assert_eq!(driver.store.due(), None, "nothing is left to wait for");
 }
 
-/// A dedup id is remembered for its window, whatever becomes of the message and of the node.
+/// A dedup ID is remembered for its window, regardless of what happens to the message or the node.
 #[test]
 fn a_duplicate_is_known_after_a_purge_and_a_restart() {
     let mut driver = Driver::new();
@@ -280,7 +280,7 @@ fn a_duplicate_is_known_after_a_purge_and_a_restart() {
     assert!(!second.duplicate && second.id != first.id, "the window is over");
 }
 
-/// Whoever sends to a queue of that name later has nothing to do with what was sent before.
+/// After a queue is deleted, a send to the same name is never a duplicate of an earlier one.
 #[test]
 fn a_deleted_queue_knows_no_duplicates() {
     let mut driver = Driver::new();

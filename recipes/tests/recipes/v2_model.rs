@@ -1,4 +1,4 @@
-//! The tree of v2 against a map of paths, while time passes; and what is too much for one entry or for the quota.
+//! Property test of the etcd v2 tree against a map of paths, with TTLs. Also tests large deletions and a full store.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ fn set(driver: &mut Driver, path: &str, ttl: Option<u64>) -> Event {
     run(driver, path, Verb::Set(write(b"x", ttl))).unwrap()
 }
 
-/// Each path with its value, and when it runs out.
+/// Each path with its value and expiry time.
 type Model = BTreeMap<String, (Option<Value>, Option<u64>)>;
 
 fn listed(driver: &Driver) -> Model {
@@ -55,7 +55,7 @@ fn is_beneath(path: &str, directory: &str) -> bool {
     path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
 }
 
-/// Whether it is done.
+/// Applies an operation to the model. Returns whether it succeeds.
 fn modelled(model: &mut Model, now: u64, path: &str, verb: &Verb) -> bool {
     let is_blocked = model.iter().any(|(other, (value, _))| value.is_some() && is_beneath(path, other));
     let found = model.get(path).map(|(value, _)| value.clone());
