@@ -1,8 +1,8 @@
-//! A backup: a checkpoint of this moment, in the bytes of a snapshot file, made as fast as somebody takes them.
+//! Streams a backup: a current checkpoint in the snapshot file format, produced as fast as the client reads it.
 //!
-//! Nothing is copied to the disk, and nothing is done under the state's lock but what each checkpoint does. One read
-//! transaction lasts from the first piece to the last, and the database file cannot use again what is replaced meanwhile. So a
-//! backup is broken off when its reader stalls, when it has taken [`LONGEST`], and when room on the disk gets shorter.
+//! Nothing is copied to disk, and the state is locked no longer than for any checkpoint. One read transaction lasts
+//! from the first piece to the last, and during it the database file cannot reuse the space of replaced rows. So a
+//! backup is aborted when its reader stalls, when it has run for [`MAX_DURATION`], or when disk space becomes scarcer.
 
 use std::io;
 use std::sync::Arc;
@@ -22,28 +22,28 @@ use crate::node::Node;
 use crate::snapshot::{Head, Spooler};
 use crate::world::{self, priority};
 
-/// Of a chunk before compression, and of a piece: the work for one is about as long as a turn of a thread that gives way.
+/// The size of an uncompressed chunk and of a piece. Producing one takes about one time slice of a background thread.
 const PIECE: usize = 64 * 1024;
-/// Pieces made ahead of the reader.
+/// The number of pieces that are produced ahead of the reader.
 const AHEAD: usize = 16;
 const LONGEST: Duration = Duration::from_hours(2);
-/// How often a thread that waits for its reader looks whether it should.
+/// How often the thread checks whether to abort while it waits for the reader.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Why there is no backup, or no whole one.
+/// Why a backup could not be started or completed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     #[error("this node has no state yet")]
     Empty,
-    #[error("the disk of this node has no room for a checkpoint, which a backup is made from")]
+    #[error("this node does not have enough disk space for the checkpoint that a backup is made from")]
     Full,
-    #[error("the disk of this node is running out of room, and none is given back while a backup is read")]
+    #[error("this node is running out of disk space, and cannot reclaim any while a backup is being read")]
     Crowded,
-    #[error("its reader took nothing for {0:?}")]
+    #[error("the client read nothing for {0:?}")]
     Stalled(Duration),
-    #[error("it has taken longer than {} hours", LONGEST.as_secs() / 3600)]
+    #[error("the backup took longer than {} hours", LONGEST.as_secs() / 3600)]
     TooLong,
-    #[error("its reader has gone")]
+    #[error("the client disconnected")]
     Unread,
     #[error("the node is stopping")]
     Stopping,
@@ -51,10 +51,10 @@ pub enum BackupError {
     Failed(String),
 }
 
-/// See the module. Dropping it ends the work.
+/// A backup in progress, read piece by piece. Dropping it cancels the backup.
 pub struct Backup {
     pub revision: Revision,
-    /// About how many bytes of keys and values there are in it, before compression.
+    /// The approximate size of its keys and values in bytes, before compression.
     pub raw_bytes: u64,
     pieces: mpsc::Receiver<Bytes>,
     ended: Option<oneshot::Receiver<Result<(), BackupError>>>,
@@ -62,7 +62,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// The next piece. Only a backup that ends without an error is whole.
+    /// Returns the next piece. The backup is complete only if it ends without an error.
     pub async fn next(&mut self) -> Option<Result<Bytes, BackupError>> {
         if let Some(piece) = self.pieces.recv().await {
             self.taken.ring();
@@ -70,13 +70,13 @@ impl Backup {
         }
         let ended = self.ended.as_mut()?.await;
         self.ended = None;
-        ended.unwrap_or_else(|_| Err(BackupError::Failed("its thread has panicked".into()))).err().map(Err)
+        ended.unwrap_or_else(|_| Err(BackupError::Failed("the backup thread panicked".into()))).err().map(Err)
     }
 }
 
 impl Node {
-    /// A backup of all that this node has applied. It is broken off when nothing is taken for `patience`. `place` is kept
-    /// for as long as the database is read.
+    /// Starts a backup of everything that this node has applied. It is aborted if no piece is read for `max_wait`.
+    /// `permit` is dropped when the database is no longer being read.
     ///
     /// # Errors
     /// See [`BackupError`].
@@ -104,7 +104,7 @@ impl Node {
             priority::hurry();
             let made = outlet.make(tell);
             if let Err(reason) = &made {
-                tracing::warn!(%reason, "a backup was broken off");
+                tracing::warn!(%reason, "backup aborted");
             }
             drop((outlet, place));
             let _ = end.send(made);
@@ -117,19 +117,19 @@ impl Node {
     }
 }
 
-/// How short of room the disk is: not, somewhat, or so that writes are refused.
+/// Returns 0 if there is enough disk space, 1 if it is low, and 2 if writes are rejected for lack of it.
 fn shortage(node: &Inner) -> u8 {
     if node.is_full() { 2 } else { node.disk.is_tight().into() }
 }
 
-/// The side of the thread.
+/// The state of the thread that produces a backup.
 struct Outlet {
     node: Arc<Inner>,
     pieces: mpsc::Sender<Bytes>,
     taken: Arc<world::Bell>,
     patience: Duration,
     began: Instant,
-    /// At the beginning.
+    /// The disk pressure when the backup began.
     shortage: u8,
 }
 
@@ -143,7 +143,7 @@ impl Outlet {
             }
             Ok(())
         };
-        // Both closures need it, one after the other.
+        // Both closures borrow it mutably, but never at the same time.
         let spooler = std::cell::RefCell::new(Spooler::new(put, PIECE));
         let mut begin = Some(begin);
         let unsent = |source| checkpoint::Error::Io { action: "send", file: "backup".into(), source };
@@ -163,7 +163,7 @@ impl Outlet {
         if made.is_empty() { Ok(()) } else { self.hand_over(made.freeze()) }
     }
 
-    /// Blocks until there is room for it.
+    /// Sends a piece to the reader. Blocks until the channel has capacity.
     fn hand_over(&self, mut piece: Bytes) -> Result<(), BackupError> {
         let since = Instant::now();
         loop {
@@ -187,7 +187,7 @@ impl Outlet {
     }
 }
 
-/// What the outlet has said, if it was not the database that failed.
+/// Extracts the producer's own error from a checkpoint error, or converts a database error.
 fn cause(error: checkpoint::Error) -> BackupError {
     if let checkpoint::Error::Io { source, .. } = &error
         && let Some(cause) = source.get_ref().and_then(|inner| inner.downcast_ref::<BackupError>())

@@ -1,4 +1,5 @@
-//! ④ Log time: the stamps of entries, and how they follow the clocks of the members. No other part reads a wall clock.
+//! Log time: the timestamps of log entries, and how they track the members' wall clocks. The state machine sees no
+//! other clock.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -7,35 +8,35 @@ use tokio::time::Instant;
 
 use crate::world::uptime;
 
-/// Log time moves towards the wall clocks by so much of the time that goes by.
+/// Log time catches up with the wall clocks by at most the elapsed time divided by this.
 const GENTLY: i64 = 10;
-/// A machine that slept for less is not noticed, and need not be.
+/// A suspend of the machine that is shorter than this is ignored.
 const NAP: i64 = 1000;
 
-/// What this node stamps log entries with while it leads.
+/// The clock from which a leader takes the timestamps of log entries.
 ///
-/// Log time passes at the pace of the time that goes by, from the newest entry on that the node has seen; the wall clocks
-/// only say where it should be, and only as many of them as are a majority. A leader takes over what they say when it
-/// begins to lead: everybody may have been off for days. From then on they cannot have gone further than the time
-/// itself, whatever they say: log time follows them a tenth faster than it passes, and never goes back.
+/// Log time advances at the rate of monotonic time, starting from the newest entry that the node has seen. The wall
+/// clocks only supply a target, which is the time that a majority of them has reached. A new leader jumps to that
+/// target, because the whole cluster may have been down for days. After that, log time runs at most 10% fast to catch
+/// up with the target, whatever the wall clocks show, and it never goes back.
 ///
-/// So neither a leap of a clock nor a leader whose clock is hours off makes anything happen early or late that waits
-/// for log time (delays, visibility, retention).
+/// So neither a clock jump nor a leader whose clock is hours off makes delays, visibility timeouts or retention end
+/// early or late.
 pub struct LogClock {
     started: Instant,
-    /// Log time less the time since the start, in milliseconds.
+    /// Log time minus the time since `started`, in milliseconds.
     offset: AtomicI64,
-    /// Time since the start that `Instant` does not know of, because the machine slept.
+    /// Milliseconds since `started` during which the machine was suspended, which `Instant` does not count.
     asleep: AtomicI64,
-    /// Uptime of the machine at the start, time asleep included.
+    /// The machine's uptime at `started` in milliseconds, including suspended time.
     booted: Option<i64>,
-    /// Nobody has said yet what time it is when this node leads.
+    /// The clock has not been adjusted since this node became the leader.
     fresh: AtomicBool,
     followed: AtomicI64,
 }
 
 impl LogClock {
-    /// A clock of a node whose state is as of `now`.
+    /// Creates a clock that starts at `now`, the log time of the node's state.
     #[must_use]
     pub fn new(now: Timestamp) -> Self {
         Self {
@@ -48,7 +49,7 @@ impl LogClock {
         }
     }
 
-    /// An entry with this stamp was applied.
+    /// Advances the clock to at least the timestamp of an applied entry.
     pub fn saw(&self, stamp: Timestamp) {
         self.saw_at(stamp, self.elapsed());
     }
@@ -57,7 +58,7 @@ impl LogClock {
         self.offset.fetch_max(signed(stamp).saturating_sub(elapsed), Ordering::Relaxed);
     }
 
-    /// The stamp of an entry proposed now. Never goes back.
+    /// Returns the timestamp for an entry that is proposed now. It never decreases.
     #[must_use]
     pub fn stamp(&self) -> Timestamp {
         self.at(self.elapsed())
@@ -68,12 +69,13 @@ impl LogClock {
         Timestamp(u64::try_from(now).unwrap_or(0))
     }
 
-    /// This node begins to lead: what is followed next is taken over at once.
+    /// Called when this node becomes the leader. The next adjustment is applied in full.
     pub fn begin(&self) {
         self.fresh.store(true, Ordering::Relaxed);
     }
 
-    /// A majority of the wall clocks has got as far as this many milliseconds after log time. For one task at a time.
+    /// Moves log time toward a majority of the wall clocks, which is `ahead` milliseconds ahead of it. Only one task
+    /// may call this at a time.
     pub fn follow(&self, ahead: i64) {
         self.follow_at(ahead, self.elapsed());
     }
@@ -84,7 +86,7 @@ impl LogClock {
         self.offset.fetch_add(ahead.clamp(0, most), Ordering::Relaxed);
     }
 
-    /// How far a wall clock that shows this now is ahead of log time, in milliseconds.
+    /// Returns how many milliseconds a wall clock that currently shows `wall` is ahead of log time.
     #[must_use]
     pub fn ahead(&self, wall: Timestamp) -> i64 {
         self.ahead_at(wall, self.elapsed())
@@ -94,7 +96,7 @@ impl LogClock {
         signed(wall).saturating_sub(signed(self.at(elapsed)))
     }
 
-    /// Has the machine slept? That time went by, too.
+    /// Adds the time for which the machine was suspended, if any, to the elapsed time.
     pub fn wake(&self) {
         if let (Some(booted), Some(up)) = (self.booted, uptime()) {
             let slept = up - booted - self.awake();
@@ -113,7 +115,7 @@ impl LogClock {
     }
 }
 
-/// What a majority of the clocks has reached: half of them and one are there or further.
+/// Returns the highest value that a majority of the clocks has reached or passed.
 #[must_use]
 pub fn reached_by_majority(mut clocks: Vec<i64>) -> Option<i64> {
     clocks.sort_unstable_by(|one, other| other.cmp(one));
@@ -136,7 +138,7 @@ mod tests {
         Timestamp(millis.unsigned_abs())
     }
 
-    /// A leader of a cluster that began at `now`, and what its clocks said then.
+    /// Returns the clock of a leader whose log time and wall clocks both start at `now`.
     fn leads_at(now: i64) -> LogClock {
         let clock = LogClock::new(time(now));
         clock.follow_at(0, 0);
@@ -153,7 +155,7 @@ mod tests {
         assert_eq!(clock.at(2 * SECOND), time(13 * DAY + HOUR + 2 * SECOND), "so does each later one");
     }
 
-    /// All queues were emptied by the retention of a week.
+    /// Regression test: a clock jump once made a one-week retention limit empty all queues.
     #[test]
     fn a_clock_that_leaps_for_seconds_takes_log_time_nowhere() {
         let clock = leads_at(10 * DAY);

@@ -1,7 +1,7 @@
-//! The bytes of log entries, votes, log ids and memberships, in the log and between peers.
+//! The binary encoding of log entries, votes, log IDs and memberships, used in the log and between peers.
 //!
-//! Fixed-width little-endian integers: an entry costs 17 bytes more than its command and its time, and nothing
-//! is parsed that is not needed. The one part that will grow, [`Member`], is CBOR and skips unknown fields.
+//! Integers are fixed-width and little-endian. An entry takes 17 bytes in addition to its command and timestamp, and
+//! only the needed parts are parsed. [`Member`] is expected to gain fields, so it is CBOR and skips unknown ones.
 //! Lengths are checked before anything is allocated. Golden bytes are pinned in the tests.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use crate::types::{
     StoredMembership, Vote,
 };
 
-/// Bytes that are not what they should be.
+/// The bytes are not a valid encoding. The text names the invalid part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed bytes: {0}")]
 pub struct Malformed(pub &'static str);
@@ -26,15 +26,15 @@ impl From<Malformed> for std::io::Error {
     }
 }
 
-/// Bytes being read from the front.
+/// A cursor that consumes a byte slice from the front.
 #[derive(Debug, Clone, Copy)]
 pub struct Input<'a>(pub &'a [u8]);
 
 impl<'a> Input<'a> {
-    /// The next `count` bytes.
+    /// Reads the next `count` bytes.
     ///
     /// # Errors
-    /// If there are fewer.
+    /// If fewer bytes remain.
     pub fn bytes(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
         let (taken, rest) = self.0.split_at_checked(count).ok_or(Malformed("too short"))?;
         self.0 = rest;
@@ -71,7 +71,7 @@ impl<'a> Input<'a> {
         Ok(u128::from_le_bytes(self.array()?))
     }
 
-    /// A byte string with a 32-bit length in front.
+    /// Reads a byte string with a 32-bit length prefix.
     ///
     /// # Errors
     /// If the length exceeds what is left.
@@ -86,7 +86,7 @@ impl<'a> Input<'a> {
         if self.0.is_empty() { Ok(()) } else { Err(Malformed("trailing bytes")) }
     }
 
-    /// A value that may be absent, after its presence byte.
+    /// Reads an optional value that is preceded by a presence byte.
     ///
     /// # Errors
     /// If the presence byte is neither 0 nor 1, or `read` fails.
@@ -106,7 +106,7 @@ fn put_count(out: &mut impl BufMut, count: usize) {
     out.put_u32_le(u32::try_from(count).expect("memberships and commands are far below 4 GiB"));
 }
 
-/// Write a value that may be absent, behind a presence byte.
+/// Writes an optional value, preceded by a presence byte.
 pub fn put_option<B: BufMut, T>(out: &mut B, value: Option<&T>, put: impl FnOnce(&mut B, &T)) {
     out.put_u8(u8::from(value.is_some()));
     if let Some(value) = value {
@@ -114,7 +114,7 @@ pub fn put_option<B: BufMut, T>(out: &mut B, value: Option<&T>, put: impl FnOnce
     }
 }
 
-/// 16 bytes: term, index.
+/// Writes a log ID as 16 bytes: term and index.
 pub fn put_log_id(out: &mut impl BufMut, id: &LogId) {
     out.put_u64_le(id.leader_id.term);
     out.put_u64_le(id.index);
@@ -127,7 +127,7 @@ pub fn log_id(input: &mut Input<'_>) -> Result<LogId, Malformed> {
     Ok(LogId::new(CommittedLeaderId::new(term), input.u64()?))
 }
 
-/// 17 bytes: term, candidate, whether a quorum granted it.
+/// Writes a vote as 17 bytes: term, candidate, and whether a quorum granted it.
 pub fn put_vote(out: &mut impl BufMut, vote: &Vote) {
     out.put_u64_le(vote.leader_id.term);
     out.put_u64_le(vote.leader_id.voted_for);
@@ -146,7 +146,7 @@ pub fn vote(input: &mut Input<'_>) -> Result<Vote, Malformed> {
     Ok(Vote { leader_id, committed })
 }
 
-/// The voter sets, then every node with its addresses.
+/// Writes a membership: the voter sets, then every node with its addresses.
 #[expect(clippy::missing_panics_doc, reason = "encoding into a vector cannot fail")]
 pub fn put_membership(out: &mut impl BufMut, membership: &Membership) {
     let configs = membership.get_joint_config();
@@ -160,7 +160,7 @@ pub fn put_membership(out: &mut impl BufMut, membership: &Membership) {
     put_count(out, membership.nodes().count());
     for (id, member) in membership.nodes() {
         out.put_u64_le(*id);
-        let member = minicbor::to_vec(member).expect("a vector takes any bytes");
+        let member = minicbor::to_vec(member).expect("writing to memory cannot fail");
         put_count(out, member.len());
         out.put_slice(&member);
     }
@@ -185,7 +185,7 @@ pub fn membership(input: &mut Input<'_>) -> Result<Membership, Malformed> {
     Membership::new(configs, nodes).map_err(|_| Malformed("membership without its nodes"))
 }
 
-/// The log id of a membership entry, then the membership.
+/// Writes the log ID of a membership entry, then the membership.
 pub fn put_stored_membership(out: &mut impl BufMut, stored: &StoredMembership) {
     put_option(out, stored.log_id().as_ref(), put_log_id);
     put_membership(out, stored.membership());
@@ -202,7 +202,7 @@ const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// Write an entry. It has no length of its own: the record or frame around it knows where it ends.
+/// Writes an entry without a length prefix. The enclosing record or frame delimits it.
 pub fn put_entry(out: &mut impl BufMut, entry: &Entry) {
     out.put_u8(match &entry.payload {
         EntryPayload::Blank => BLANK,
@@ -220,7 +220,7 @@ pub fn put_entry(out: &mut impl BufMut, entry: &Entry) {
     }
 }
 
-/// Read the entry that fills `bytes`. The command shares them; nothing is copied.
+/// Decodes the entry that fills `bytes`. The command is a slice of `bytes`, not a copy.
 ///
 /// # Errors
 /// If the bytes are malformed.
@@ -247,7 +247,7 @@ pub fn entry(bytes: &Bytes) -> Result<Entry, Malformed> {
     Ok(Entry { log_id, payload })
 }
 
-/// The log id of an encoded entry, without reading the rest.
+/// Decodes only the log ID of an encoded entry.
 ///
 /// # Errors
 /// If the bytes are too short or of an unknown kind.
@@ -259,7 +259,7 @@ pub fn entry_log_id(bytes: &[u8]) -> Result<LogId, Malformed> {
     log_id(&mut input)
 }
 
-/// Exact length of an encoded entry unless it is a membership, then an estimate.
+/// Returns the length of the encoded entry in bytes. For a membership entry, it is an estimate.
 #[must_use]
 pub fn entry_length(entry: &Entry) -> usize {
     17 + match &entry.payload {

@@ -1,19 +1,19 @@
-//! Proof that this node still leads, and the log index that a read has to see.
+//! Confirms that this node is still the leader, and determines the log index that a linearizable read must wait for.
 //!
-//! The leader looks at its own state, then asks the other voters for the newest term that they have voted in. A quorum
-//! that knows of none above its own is proof for everything that began before the round:
+//! The leader reads its own state, then queries the other voters for the highest term in which they have voted. If a
+//! quorum reports no term above the leader's, the index is valid for all reads that began before the round:
 //!
-//! - A successor needs the votes of a quorum, and two quorums share a voter. That one had not voted for the successor when
-//!   it answered here, so nobody had been answered by a successor when the round began. (While the voters change, a
-//!   quorum of both sets is asked; sets that have none of these in common come into force later.)
-//! - What former leaders have acknowledged lies below the first entry of this term, and is committed with it; what this
-//!   one has acknowledged is committed.
+//! - A successor needs the votes of a quorum, and any two quorums share a voter. That voter had not voted for the
+//!   successor when it responded, so no successor had served a client when the round began. (During a membership
+//!   change, a quorum of both voter sets is required. Sets that do not overlap with these take effect only later.)
+//! - Writes that earlier leaders acknowledged precede the first entry of this term, and are committed with it. Writes
+//!   that this leader acknowledged are committed.
 //!
-//! A voter answers from the vote that its log holds, and votes for nobody before the log has the vote.
+//! A voter responds with the vote in its log, and grants no vote before its log has it.
 //!
-//! openraft's own round is no proof: it counts each good answer in a stream of appends, also one to what was sent long
-//! before and one that nobody gave (`network::raft` only tells what is committed). So does its clock of the quorum, which
-//! says how things probably are.
+//! openraft's own round proves nothing here. It counts every successful response in an append stream, including
+//! responses to much older requests and those that `transport::raft` synthesizes for one-way commit notifications.
+//! openraft's quorum timestamp has the same weakness, so it is only an estimate.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,26 +30,26 @@ use crate::inner::Inner;
 use crate::node::Circumstance;
 use crate::types::{LogId, NodeId, StoredMembership, Types, Vote};
 
-/// The lead as this node knew it when a round began.
+/// This node's leadership state at the start of a round.
 struct Lead {
     vote: Vote,
-    /// What a read has to see applied.
+    /// The log index that must be applied before a read is served.
     index: u64,
     membership: Arc<StoredMembership>,
 }
 
 impl Lead {
-    /// `None` if this node does not lead.
+    /// Returns `None` if this node is not the leader.
     fn of(state: &RaftState<Types>) -> Option<Self> {
         let vote = *state.vote_ref();
         let of_this_term = |id: &&LogId| id.leader_id.term == vote.leader_id.term;
         // A new leader keeps its predecessor's commit index, which may be behind, until its first entry is synced or a
-        // follower acknowledges an append. With stalled disks, that takes longer than `settings::first` holds reads back.
+        // follower acknowledges an append. With stalled disks, that takes longer than `settings::on_elected` delays reads.
         let committed =
             state.cluster_committed().filter(|id| of_this_term(id) || Flaw::ReadAtOldTermCommit.is_on());
         let index = match committed {
             Some(committed) => committed.index,
-            // Nobody knows yet which entries of former terms are committed: they all may be.
+            // It is not yet known which entries of earlier terms are committed, so assume that all are.
             None => state.log_ids.last().filter(of_this_term)?.index,
         };
         let leads = state.server_state == ServerState::Leader && vote.committed;
@@ -58,7 +58,7 @@ impl Lead {
 }
 
 impl Inner {
-    /// One round, of the leader, for everybody who waits: the log index that they have to see applied.
+    /// Runs one quorum round on the leader for all waiting reads. Returns the log index that they must wait for.
     pub async fn confirm(&self) -> Result<u64, Circumstance> {
         timeout(self.timing.read_round_timeout(), self.prove())
             .await
@@ -85,7 +85,7 @@ impl Inner {
         Some(index)
     }
 
-    /// Whether enough voters answer to elect a leader.
+    /// Returns whether enough voters respond to elect a leader.
     pub async fn reaches_majority(&self) -> bool {
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let question = &Request::Ask(Ask::Voted);
@@ -96,7 +96,7 @@ impl Inner {
             others.map(|voter| async move { (voter, self.ask(voter, question, deadline).await) }).collect();
         while !is_quorum(membership.get_joint_config(), &reached) {
             let Some((voter, answer)) = answers.next().await else { return false };
-            // An older build does not know the question, and says so.
+            // An older version responds that it does not know the query, which shows that it is up.
             if matches!(answer, Ok(Answer::Voted(_) | Answer::Failed(Failure::Unknown))) {
                 reached.insert(voter);
             }
@@ -104,23 +104,23 @@ impl Inner {
         true
     }
 
-    /// The newest term that another voter has voted in, as of after this call.
+    /// Returns the highest term in which another voter has voted, read after this call began.
     async fn newest_term(&self, voter: NodeId, vote: Vote, deadline: Instant) -> Option<u64> {
         match self.ask(voter, &Request::Ask(Ask::Voted), deadline).await {
             Ok(Answer::Voted(term)) => Some(term),
-            // An older build does not know the question, but what an append is.
+            // An older version does not know the query, so send it an empty append instead.
             Ok(Answer::Failed(Failure::Unknown)) => self.peers.newest_term(voter, vote, deadline).await,
             _ => None,
         }
     }
 
-    /// The newest term that this node has voted in.
+    /// Returns the highest term in which this node has voted.
     pub fn voted(&self) -> u64 {
         self.wal.stamp().vote.map_or(0, |vote| vote.leader_id.term)
     }
 }
 
-/// Are these a majority of each set of voters?
+/// Returns whether `these` contains a majority of each voter set.
 fn is_quorum(voters: &[BTreeSet<NodeId>], these: &BTreeSet<NodeId>) -> bool {
     voters.iter().all(|set| 2 * set.intersection(these).count() > set.len())
 }
@@ -137,8 +137,8 @@ mod tests {
             super::is_quorum(&voters, &these.iter().copied().collect())
         };
         assert!(is_quorum(&[&old], &[1, 3]));
-        assert!(!is_quorum(&[&old], &[1, 4, 5]), "strangers do not count");
-        assert!(!is_quorum(&[&new], &[3, 4]), "half is no majority");
+        assert!(!is_quorum(&[&old], &[1, 4, 5]), "non-voters do not count");
+        assert!(!is_quorum(&[&new], &[3, 4]), "half is not a majority");
         assert!(!is_quorum(&[&old, &new], &[1, 2, 3]));
         assert!(!is_quorum(&[&old, &new], &[3, 4, 5]));
         assert!(is_quorum(&[&old, &new], &[1, 3, 4, 5]));

@@ -1,7 +1,7 @@
-//! Contact with the cluster: when this node was last known to be up to date, and whether it is cut off.
+//! Tracks when this node was last known to be up to date, and whether it is cut off from the cluster.
 //!
-//! Both are found out by reading, several times a second. Heartbeats prove neither: a leader that was replaced still sends
-//! them to the followers on its side of a partition.
+//! Both are determined by a read-index probe several times a second. Heartbeats prove neither, because a deposed
+//! leader still sends them to the followers on its side of a partition.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,22 +13,22 @@ use tokio::time::Instant;
 use crate::inner::Inner;
 use crate::node::Circumstance;
 
-/// Between two reads.
+/// The pause between two probes.
 const PAUSE: Duration = Duration::from_millis(250);
-/// A node is cut off that has reached no majority for so long.
+/// A node is cut off when it has not reached a majority for this long.
 const ALONE: Duration = Duration::from_millis(2500);
-/// So is one that reaches a majority but no leader, for longer than elections take.
+/// A node is also cut off when it has reached a majority but no leader for this long, which is longer than elections take.
 const LEADERLESS: Duration = Duration::from_secs(6);
-/// The most that one failed read counts for: this process may have been paused in the middle of it.
+/// The most time that one failed probe counts for, because this process may have been paused during the probe.
 const STEP: Duration = Duration::from_millis(1500);
 
-/// See the module.
+/// The result of the connectivity probes: this node's staleness, and whether it is cut off.
 #[derive(Default)]
 pub struct Contact {
-    /// This node has everything that was acknowledged before this moment.
+    /// This node has applied every write that was acknowledged before this moment.
     fresh: Mutex<Option<Instant>>,
     is_cut_off: AtomicBool,
-    /// Told each time that the node is found to be cut off.
+    /// Notified after each probe that finds the node cut off.
     pub cut_off: Notify,
 }
 
@@ -48,7 +48,7 @@ impl Contact {
     }
 }
 
-/// Read again and again, until the node stops.
+/// Probes the cluster until the node stops.
 pub async fn run(node: Arc<Inner>) {
     let (mut alone, mut leaderless) = (Duration::ZERO, Duration::ZERO);
     let [max_alone, max_leaderless, step] = [ALONE, LEADERLESS, STEP].map(|base| node.timing.scale(base));
@@ -62,7 +62,7 @@ pub async fn run(node: Arc<Inner>) {
         } else if node.leader().is_none() {
             (Duration::ZERO, leaderless + before.elapsed().min(step))
         } else {
-            // All are there, and only slow: callers that are sent away would come back as more work.
+            // The cluster is reachable but slow. Rejected clients would retry, which would add to the load.
             (Duration::ZERO, leaderless)
         };
         let is_cut_off = alone >= max_alone || leaderless >= max_leaderless;

@@ -1,4 +1,5 @@
-//! Checkpoint and snapshots as the machine and the node use them, off the runtime's threads.
+//! Gives the state machine and the node asynchronous access to checkpoints and snapshots. Blocking work runs on other
+//! threads.
 
 use std::io;
 use std::path::Path;
@@ -16,51 +17,52 @@ use crate::snapshot::{self, Spool};
 use crate::types::{LogId, SnapshotMeta};
 use crate::world::{self, priority};
 
-/// Room kept back for a checkpoint on a full disk: so much, but no more than this part of a small one.
+/// The space reserved for a checkpoint on a full disk. On a small disk it is the disk size divided by `RESERVE_DIVISOR`.
 const RESERVE: u64 = 16 << 20;
 const RESERVE_PART: u64 = 32;
-/// How long to wait before a snapshot that found the disk full is installed again.
+/// How long to wait before retrying a snapshot installation that failed because the disk was full.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
-/// The directory of this node's state, its checkpoint thread and its snapshot files.
+/// The on-disk state of a node: its checkpoint, the checkpoint thread and the snapshot files.
 pub struct Disk {
     checkpoint: Arc<Checkpoint>,
     spool: Spool,
     thread: Mutex<Option<Checkpointer<Delta>>>,
     program: fn() -> Box<dyn Program>,
-    /// Bytes kept back for a checkpoint on a full disk.
+    /// The bytes reserved for a checkpoint on a full disk.
     reserve: u64,
-    /// A snapshot is put in place of everything here.
+    /// A snapshot is being installed.
     installing: AtomicBool,
-    /// It waits for room.
+    /// A snapshot installation is waiting for disk space.
     waiting: AtomicBool,
-    /// There is no room for the next checkpoint, or not much more.
+    /// There is not enough space for the next checkpoint.
     short: AtomicBool,
+    /// There is little more space than the next checkpoint needs.
     tight: AtomicBool,
-    /// As last measured, in bytes.
+    /// The available disk space in bytes, as last measured.
     room: AtomicU64,
     pub figures: Arc<SnapshotFigures>,
 }
 
-/// Counters of snapshots since the start.
+/// Snapshot counters since the node started.
 #[derive(Debug, Default)]
 pub struct SnapshotFigures {
-    /// Made for peers that lack log we no longer have.
+    /// Snapshot files written for peers that need purged log entries.
     pub spooled: AtomicU64,
-    /// Received, and put in place of everything here.
+    /// Snapshots received and installed.
     pub installed: AtomicU64,
 }
 
 impl Disk {
-    /// Open the state below `data` and load the store from it. Blocks.
+    /// Opens the checkpoint under `data` and loads the store from it. Blocks.
     ///
     /// # Errors
-    /// If anything on disk is damaged, foreign, newer or unreadable; the message says which file.
+    /// If a file is damaged, unreadable, from another cluster or from a newer version. The message names the file.
     pub fn open(
         data: &Path,
         program: fn() -> Box<dyn Program>,
     ) -> Result<(Arc<Self>, Store, Position), String> {
-        // First: what an earlier process has left there is given back.
+        // First, because this frees the space of snapshot files that an earlier process left behind.
         let spool = Spool::open(&data.join("snapshots")).map_err(|error| error.to_string())?;
         let state = data.join("state");
         let files = files::current();
@@ -99,11 +101,11 @@ impl Disk {
         Ok((Arc::new(disk), store, position))
     }
 
-    /// Write what changed. Answers when it is durable, with the log id it reaches.
+    /// Writes a delta to the checkpoint. Returns the applied log ID once the write is durable.
     ///
     /// # Errors
-    /// As the checkpoint thread says. What [passes](checkpoint::Error::passes) is made up for by the next write; after any
-    /// other nothing later may be written.
+    /// If the checkpoint thread fails. After a [transient](checkpoint::Error::is_transient) error, the next write
+    /// includes this delta. After any other error, nothing more may be written.
     pub(crate) async fn write(
         &self,
         delta: Delta,
@@ -125,12 +127,12 @@ impl Disk {
         &self.checkpoint
     }
 
-    /// The next checkpoint may belong to another cluster.
+    /// Allows the next checkpoint to belong to another cluster.
     pub(crate) fn leave_cluster(&self) {
         self.checkpoint.leave_cluster();
     }
 
-    /// How far the durable checkpoint reaches, as a snapshot that is spooled only if somebody reads it.
+    /// Returns the durable checkpoint as a snapshot. The snapshot file is written only if it is read.
     #[must_use]
     pub fn snapshot(self: &Arc<Self>) -> Option<(SnapshotMeta, SnapshotData)> {
         let position = self.checkpoint.position();
@@ -139,7 +141,7 @@ impl Disk {
         Some((position.snapshot_meta(), data))
     }
 
-    /// Whether the state has no room on the disk to grow.
+    /// Returns whether the disk has no space for the state to grow.
     #[must_use]
     pub fn is_full(&self) -> bool {
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
@@ -148,40 +150,44 @@ impl Disk {
             || thread.as_ref().is_some_and(Checkpointer::disk_full)
     }
 
-    /// Whether a snapshot is put in place of everything here.
+    /// Returns whether a snapshot is being installed.
     #[must_use]
     pub fn is_installing(&self) -> bool {
         self.installing.load(Ordering::Acquire)
     }
 
-    /// Whether checkpoints had better be small, and little log be kept.
+    /// Returns whether disk space is so low that checkpoints should be small and little log should be retained.
     #[must_use]
     pub fn is_tight(&self) -> bool {
         self.tight.load(Ordering::Acquire)
     }
 
-    /// Bytes left on the disk.
+    /// Returns the available disk space in bytes, as last measured.
     #[must_use]
     pub fn room(&self) -> u64 {
         self.room.load(Ordering::Acquire)
     }
 
-    /// Compare the room on the disk with what the next checkpoint needs, if it has this extent. Blocks.
+    /// Compares the available disk space with what the next checkpoint needs, given its size. Blocks.
     pub(crate) fn measure(&self, extent: Extent) {
         let (need, room) = (anew(extent.whole), self.checkpoint.room());
         self.room.store(room, Ordering::Release);
-        // What has been deleted gives its room back with the next checkpoint, so it shall come.
+        // Deleted data frees its space only with the next checkpoint, so start that checkpoint early.
         self.tight.store(room < need + 3 * extent.log + 2 * self.reserve, Ordering::Release);
         if !self.short.swap(room < need, Ordering::AcqRel) && room < need {
-            tracing::warn!(need, room, "no room for the next checkpoint: only what frees something is taken");
+            tracing::warn!(
+                need,
+                room,
+                "not enough disk space for the next checkpoint; only writes that free space are accepted"
+            );
         }
     }
 
-    /// Replace everything by a received snapshot: a new database file and a new store. A full disk is waited out, unless
-    /// `stopping` says that nobody needs it any more: openraft takes each error here for the end of this node.
+    /// Installs a received snapshot as a new database file and a new store. On a full disk it retries until
+    /// `stopping` returns `true`, because openraft treats any error here as fatal.
     ///
     /// # Errors
-    /// If the snapshot is damaged or older than the checkpoint; nothing is replaced then.
+    /// If the snapshot is damaged or older than the checkpoint. Nothing is replaced in that case.
     pub async fn install(
         self: &Arc<Self>,
         snapshot: SnapshotData,
@@ -193,7 +199,7 @@ impl Disk {
             let installed = world::spawn_blocking(install).await.map_err(io::Error::other)?;
             let full = installed.as_ref().is_err_and(files::is_full);
             if full && !self.waiting.swap(full, Ordering::AcqRel) {
-                tracing::warn!("no room for a snapshot: waiting");
+                tracing::warn!("not enough disk space to install a snapshot; retrying until space is freed");
             }
             if !full || stopping() {
                 self.waiting.store(false, Ordering::Release);
@@ -210,7 +216,7 @@ impl Disk {
             let mut loader = Loader::new((self.program)());
             let staged =
                 snapshot::stage(&self.checkpoint, &file, |table, key, value| loader.row(table, key, value))?;
-            // What the rows make is looked at before they replace anything.
+            // Validate the store that the rows produce before anything is replaced.
             Ok(match loader.finish() {
                 Ok(store) => Ok((store, staged.commit()?)),
                 Err(error) => Err(io::Error::other(error)),
@@ -222,18 +228,17 @@ impl Disk {
         Ok(installed)
     }
 
-    /// Begin to receive a snapshot of so many bytes.
+    /// Starts receiving a snapshot of `bytes` bytes.
     ///
     /// # Errors
-    /// As the file system says.
+    /// If the file cannot be created or the disk has no space for it.
     pub fn incoming(&self, bytes: u64) -> io::Result<Incoming> {
         let file = self.spool.receive(bytes);
-        let file =
-            file.inspect_err(|error| tracing::warn!(%error, bytes, "a snapshot cannot be received"))?;
+        let file = file.inspect_err(|error| tracing::warn!(%error, bytes, "cannot receive a snapshot"))?;
         Ok(Incoming { file, offset: 0 })
     }
 
-    /// Write what was submitted and end the checkpoint thread. Blocks.
+    /// Writes the submitted deltas and stops the checkpoint thread. Blocks.
     pub fn close(&self) {
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread {
@@ -242,7 +247,7 @@ impl Disk {
     }
 }
 
-/// A snapshot as openraft hands it around: on its way out (and perhaps not spooled yet), or received.
+/// The snapshot data that openraft passes around: outgoing (and possibly not written to a file yet), or received.
 #[derive(Clone)]
 pub enum SnapshotData {
     /// The durable checkpoint at the time of the first read: at or after the position that was announced.
@@ -250,7 +255,7 @@ pub enum SnapshotData {
     Received(snapshot::SnapshotData),
 }
 
-/// A snapshot that is spooled when it is first read. Most are announced only so that openraft may purge its log.
+/// A snapshot whose file is written when it is first read. Most are announced only so that openraft can purge its log.
 pub struct Lazy {
     disk: Arc<Disk>,
     spooled: OnceLock<Result<snapshot::SnapshotData, String>>,
@@ -267,7 +272,7 @@ impl Lazy {
 }
 
 impl SnapshotData {
-    /// The file, spooled now if need be. Blocks.
+    /// Returns the snapshot file, and writes it first if necessary. Blocks.
     fn file(&self) -> io::Result<snapshot::SnapshotData> {
         match self {
             Self::Received(file) => Ok(file.clone()),
@@ -275,10 +280,10 @@ impl SnapshotData {
         }
     }
 
-    /// Where its rows really stand: for a spooled one, possibly later than what was announced.
+    /// Returns the actual position of the rows, which for a lazy snapshot may be later than the announced one.
     ///
     /// # Errors
-    /// If it cannot be spooled. Blocks if it is not yet.
+    /// If the file cannot be written. Blocks if it has not been written yet.
     pub fn meta(&self) -> io::Result<SnapshotMeta> {
         Ok(self.file()?.meta())
     }
@@ -287,7 +292,7 @@ impl SnapshotData {
 impl network::Outgoing for SnapshotData {
     type Chunks = Box<dyn Iterator<Item = io::Result<Bytes>> + Send>;
 
-    /// Zero if it cannot be spooled; then [`Self::chunks`] says why.
+    /// Returns zero if the file cannot be written. [`Self::chunks`] then returns the error.
     fn bytes(&self) -> u64 {
         self.file().map_or(0, |file| file.length())
     }

@@ -1,4 +1,4 @@
-//! What a node has counted since its start, and what it knows of each member: for metrics, never for decisions.
+//! Collects a node's counters and what it knows about each member. The values are used only for metrics.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -19,25 +19,25 @@ use crate::wal::{Histogram, WalStats};
 #[derive(Clone)]
 pub struct Figures {
     pub uptime: Duration,
-    /// Log time, which goes on between entries.
+    /// The current log time, which also advances between entries.
     pub now: Timestamp,
     pub level: Level,
     pub wal: Arc<WalStats>,
-    /// Time for which each batch of entries held the state.
+    /// How long each batch of entries held the lock on the state.
     pub apply_micros: Arc<Histogram>,
     pub checkpoint: Arc<CheckpointFigures>,
     /// Time since the durable checkpoint last had every change.
     pub checkpoint_age: Duration,
     pub snapshots: Arc<SnapshotFigures>,
-    /// Proposals taken, refused or failed, and waiting now.
+    /// The numbers of proposals that were accepted, that were rejected or failed, and that are pending now.
     pub proposed: u64,
     pub failed: u64,
     pub pending: u64,
-    /// Entries of the log, whoever proposed them.
+    /// The numbers of entries committed and applied since the start, regardless of which node proposed them.
     pub committed: u64,
     pub applied: u64,
     pub leader_changes: u64,
-    /// Time since the last of them.
+    /// Time since the last leader change.
     pub leader_age: Duration,
     /// Connection attempts between this node and a cluster that replaces its own, or that its own replaces.
     pub restore_conflicts: u64,
@@ -57,16 +57,16 @@ pub struct MemberFigures {
     pub voter: bool,
     /// This node has a connection to it.
     pub is_reached: bool,
-    /// Since its last answer, which is asked for once a second; since the start if there was none.
+    /// Time since its last response to gossip, which is sent once a second, or since the start if it has not responded.
     pub silence: Duration,
-    /// Entries of the leader's log that it lacks. Known on the leader only.
+    /// The number of entries by which it trails the leader's log. Known on the leader only.
     pub lag: Option<u64>,
 }
 
-/// What only the figures need.
+/// The reference points from which metrics such as uptime and member silence are measured.
 pub struct Since {
     start: Instant,
-    /// Log index that was applied then.
+    /// The log index that was applied at the start.
     index: u64,
     answers: Mutex<BTreeMap<NodeId, Instant>>,
     leader: Mutex<Instant>,
@@ -125,9 +125,9 @@ impl Inner {
         }
     }
 
-    /// `last` is the end of the log, if this node leads.
+    /// `last` is the last log index, if this node is the leader.
     fn member_figures(&self, last: Option<u64>) -> Vec<MemberFigures> {
-        // A new leader knows of one that is away only what its predecessor has told.
+        // For a member that is down, a new leader knows only the index that its predecessor gossiped.
         let told = BTreeMap::from_iter(self.peers_seen.all_acknowledged());
         let figures = self.members().into_iter().map(|one| {
             let has = one.matched.or_else(|| told.get(&one.id).copied()).unwrap_or(0);

@@ -1,6 +1,7 @@
-//! ③ What one node asks of the leader for its callers: writes, read barriers, renewals, changes of membership.
+//! The messages that a node sends to the leader or another peer: writes, read-index queries, session renewals and
+//! membership changes.
 //!
-//! The body of a forward frame and of its answer. A write is one tag byte and the command's own bytes.
+//! They are the bodies of forward frames and their responses. A write is one tag byte followed by the encoded command.
 
 use bytes::Bytes;
 use coracle_store::{Level, Millis, Reply, Revision, SessionId, Timestamp};
@@ -15,17 +16,18 @@ use crate::types::{Member, NodeId};
 const WRITE: u8 = 0;
 const OTHER: u8 = 1;
 
-/// A question to the leader (or, from hashes on, to any peer).
+/// A request to the leader or, for some queries, to any peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// Put these bytes of a command into the log.
+    /// Appends this encoded command to the log.
     Write(Bytes),
     Ask(Ask),
 }
 
+/// A request to a peer that is not a write.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Ask {
-    /// The log index a read must see applied.
+    /// Gets the log index that must be applied before a linearizable read.
     #[n(0)]
     Barrier,
     #[n(1)]
@@ -40,36 +42,37 @@ pub enum Ask {
     Remove(#[n(0)] NodeId),
     #[n(6)]
     Transfer(#[n(0)] NodeId),
-    /// State hashes by revision that this node remembers.
+    /// Gets the peer's sampled state hashes, by revision.
     #[n(7)]
     Hashes,
-    /// This is how the asking member wants to be known to clients; its name and peer address stay.
+    /// Sets the sender's client URL in the membership. Its name and peer address do not change.
     #[n(8)]
     Introduce(#[n(0)] NodeId, #[n(1)] String),
-    /// The highest level of the log that this node agrees to. Who does not know the question knows level 1.
+    /// Gets the highest feature level that the peer accepts. A version that does not know this query supports level 1.
     #[n(9)]
     Level,
-    /// The newest term that this node has voted in.
+    /// Gets the highest term in which the peer has voted.
     #[n(10)]
     Voted,
-    /// What this node's wall clock shows.
+    /// Gets the time on the peer's wall clock.
     #[n(11)]
     Clock,
-    /// Which settings of the cluster this node is started with; with a change, the leader is to make it.
+    /// Gets the cluster settings that the peer's flags set. With a change, asks the leader to make that change.
     #[n(12)]
     Settings(#[n(0)] Option<Box<SettingsChange>>),
-    /// What the asking node knows of the members; the answer is what the asked one knows.
+    /// Sends what this node knows about the members. The response has what the peer knows.
     #[n(13)]
     News(#[n(0)] News),
 }
 
+/// The response to a [`PeerRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Answer {
     #[n(0)]
     Reply(#[n(0)] Reply),
     #[n(1)]
     Index(#[n(0)] u64),
-    /// Good for this long, counted from the arrival at the asking node.
+    /// The session's TTL, counted from the arrival of the renewal at the requesting node.
     #[n(2)]
     Renewed(#[n(0)] Millis),
     #[n(3)]
@@ -90,7 +93,7 @@ pub enum Answer {
     Voted(#[n(0)] u64),
     #[n(11)]
     Clock(#[n(0)] Timestamp),
-    /// What the node is started with; to a change, that all voters are started with something else.
+    /// The settings that the peer's flags set. In response to a change, the conflicting values that all voters' flags set.
     #[n(12)]
     Settings(#[n(0)] Wishes),
     #[n(13)]
@@ -130,18 +133,18 @@ pub enum MemberRefusal {
     Replaced(#[n(0)] NodeId),
 }
 
-/// A circumstance of the answering node.
+/// The wire form of an [`Unavailable`] error of the responding node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Failure {
-    /// It does not lead, and has done nothing.
+    /// The peer is not the leader. The request had no effect.
     #[n(0)]
     NotLeader,
     #[n(1)]
     Overloaded,
     #[n(2)]
     Full,
-    /// The entry may or may not come to be.
+    /// The entry may or may not be committed.
     #[n(3)]
     Unknown,
     #[n(4)]
@@ -158,7 +161,7 @@ impl Ask {
 }
 
 impl Request {
-    /// Append the request to a frame.
+    /// Appends the request to a frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Write(command) => {
@@ -173,7 +176,7 @@ impl Request {
         }
     }
 
-    /// Parse a request; a write shares the frame's memory.
+    /// Parses a request. A write shares the frame's memory.
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         match *bytes.first()? {
@@ -185,12 +188,12 @@ impl Request {
 }
 
 impl Answer {
-    /// Append the answer to a frame.
+    /// Appends the response to a frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
         minicbor::encode(self, out).expect("writing to memory cannot fail");
     }
 
-    /// The same with how long its entry took: behind it, where builds that do not know of that never look.
+    /// Appends the response, followed by the timing of its entry. Older versions ignore the trailing bytes.
     pub fn encode_timed(&self, took: Option<Took>, out: &mut Vec<u8>) {
         self.encode(out);
         if let Some(took) = took {
@@ -221,7 +224,7 @@ impl From<&Circumstance> for Failure {
 impl From<Failure> for Circumstance {
     fn from(failure: Failure) -> Self {
         match failure {
-            // A stopping node has refused before doing anything: another will lead.
+            // A stopping node rejects the request before doing anything, and another node will become the leader.
             Failure::NotLeader | Failure::Stopping => Self::NoLeader,
             Failure::Overloaded => Self::Overloaded,
             Failure::Full => Self::Full,

@@ -1,4 +1,4 @@
-//! The founding of a cluster, and what keeps a node from founding one.
+//! Bootstraps a new cluster, after checking that no existing cluster expects a member at this node's address.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use crate::node::{Options, StartError};
 use crate::opening;
 use crate::types::{Member, NodeId};
 
-/// How long the founder of a cluster of one listens for members of another one that miss it. They dial twice a second.
+/// How long a node listens for members of an existing cluster before it bootstraps alone. They dial twice a second.
 const MISSED: Duration = Duration::from_millis(700);
-/// The same after a start that came to nothing. Members that were refused by it pause for two seconds, and then may ask only
-/// once a second.
+/// The same wait after a failed start. Members that this node rejected back off for two seconds, and may then dial
+/// only once a second.
 const MISSED_AGAIN: Duration = Duration::from_millis(3500);
 /// How long the start of a restored node waits for the first leader to begin the epoch.
 const EPOCH: Duration = Duration::from_secs(3);
@@ -29,7 +29,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Writes fail until a restored cluster has begun its epoch. Usually that is soon, and early clients had better wait.
+    /// Writes fail until a restored cluster has begun its epoch. That is usually soon, so early clients are made to wait.
     async fn wait_for_epoch(&self) {
         let deadline = tokio::time::Instant::now() + self.timing.scale(EPOCH);
         while self.shared.is_epoch_pending()
@@ -38,8 +38,8 @@ impl Inner {
         {}
     }
 
-    /// The first machine of a cluster that comes back with an empty disk would found another one at its old address. Members
-    /// that miss it look for it here within moments.
+    /// Fails if an existing cluster dials this address. Without this check, the first node of a cluster that restarts
+    /// with an empty disk would bootstrap a second cluster at its old address. The other members dial it within moments.
     pub async fn check_that_nobody_misses_it(
         &self,
         identity: &Identity,
@@ -57,16 +57,16 @@ impl Inner {
         let _ = self.raft.shutdown().await;
         opening::forget(&options.data);
         Err(StartError::Refused(format!(
-            "{from} belongs to a cluster that looks for its member {member} here, so no new one is founded. If this machine was that member and has lost its data: `coracle cluster replace {member}` there, and start this one with --join http://{from}:7070. If not: choose another --peer-listen."
+            "cannot bootstrap a new cluster: {from} belongs to an existing cluster that expects its member {member} at this address. If this machine was that member and has lost its data, run `coracle cluster replace {member}` on that cluster, and start this node with --join http://{from}:7070. Otherwise choose another --peer-listen."
         )))
     }
 
     async fn found(&self, founders: Vec<(NodeId, Member)>) -> Result<(), StartError> {
         match self.raft.initialize(founders.into_iter().collect::<BTreeMap<_, _>>()).await {
             Ok(()) => Ok(()),
-            // Another founder was faster, and its vote or its log got here first: the same cluster.
+            // Another initial member of the same cluster was faster, and its vote or its log arrived first.
             Err(error) if matches!(error.api_error(), Some(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(StartError::Refused(format!("cannot found the cluster: {error}"))),
+            Err(error) => Err(StartError::Refused(format!("cannot bootstrap the cluster: {error}"))),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! ③ What comes in the same moment, taken together.
+//! Batches items that arrive at about the same time, without using a timer.
 //!
-//! A node that is busy has more to do with each turn of its runtime; what it gathers then costs one write, one system
-//! call, one wake-up instead of many. A node that is idle waits for nobody. Lock + release at 64 clients over three nodes:
-//! a tenth less processor.
+//! A busy node collects more items in each turn of its runtime, so they share one write, one system call and one
+//! wake-up. An idle node does not wait. With 64 clients that acquire and release locks on three nodes, this saves a
+//! tenth of the CPU time.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -10,12 +10,12 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
-/// How often others may add something before it is taken all the same.
+/// How often the consumer yields to producers before it takes the batch regardless.
 const TURNS: usize = 8;
-/// As `enough`: everything that comes along.
+/// The value of `enough` that puts no limit on the batch size.
 pub const ALL: usize = usize::MAX;
 
-/// Things that wait for one task to take all of them.
+/// A queue from which a single consumer task takes all items at once.
 pub struct Gather<T> {
     waiting: Mutex<Vec<T>>,
     arrived: Notify,
@@ -27,8 +27,8 @@ impl<T> Gather<T> {
         self.arrived.notify_one();
     }
 
-    /// Wait for something, and for whatever comes with it; in the order in which it came. With `enough` of them it no
-    /// longer waits for more, though more may have come.
+    /// Waits for an item and those that arrive with it, and returns them in order of arrival. It stops waiting for
+    /// more at `enough` items, but the batch may be larger.
     pub async fn next(&self, enough: usize) -> Vec<T> {
         loop {
             company(enough, || self.len()).await;
@@ -40,7 +40,8 @@ impl<T> Gather<T> {
         }
     }
 
-    /// Wait until so many are there, or it is too late for them; whether they came in time. For the task that takes them.
+    /// Waits until `count` items are queued or the deadline passes. Returns whether they arrived in time. Only the
+    /// consumer may call this.
     pub async fn reach(&self, count: usize, deadline: Instant) -> bool {
         loop {
             let came = self.len() >= count;
@@ -56,7 +57,7 @@ impl<T> Gather<T> {
         self.waiting().len()
     }
 
-    /// All of them, or none.
+    /// Takes all queued items without waiting.
     pub fn take(&self) -> Vec<T> {
         std::mem::take(&mut *self.waiting())
     }
@@ -72,7 +73,7 @@ impl<T> Default for Gather<T> {
     }
 }
 
-/// Let everything run that is ready to, as long as that adds to what is counted and it is not `enough`.
+/// Yields to other runnable tasks for as long as that increases `count` and the count is below `enough`.
 pub async fn company(enough: usize, count: impl Fn() -> usize) {
     let mut seen = count();
     for _ in 0..TURNS {
@@ -115,7 +116,7 @@ mod tests {
         assert_eq!(gather.next(ALL).await, [0, 1, 2, 3]);
     }
 
-    /// Each puts one number, and makes the next one ready to.
+    /// Spawns a task that pushes one number and then spawns the task for the next.
     fn put_and_go_on(gather: Arc<Gather<u32>>, number: u32) {
         tokio::spawn(async move {
             gather.put(number);
@@ -131,8 +132,8 @@ mod tests {
         let (soon, over) = (Instant::now() + Duration::from_mins(1), Instant::now());
         put_and_go_on(gather.clone(), 0);
         assert!(gather.reach(4, soon).await);
-        assert!(!gather.reach(5, over).await, "nobody else comes");
-        assert!(!gather.reach(4, over).await, "they are there, but nobody knows since when");
+        assert!(!gather.reach(5, over).await, "no fifth item arrives");
+        assert!(!gather.reach(4, over).await, "the items are there, but may have arrived after the deadline");
         assert_eq!(gather.next(ALL).await, [0, 1, 2, 3]);
     }
 

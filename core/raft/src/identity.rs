@@ -1,4 +1,5 @@
-//! Who this data directory belongs to, and which builds may open it: checked at every start.
+//! The `IDENTITY` file, which records the cluster and node that own a data directory, and the format version that a
+//! build needs to open it. It is checked at every start.
 
 use std::fmt::Write as _;
 use std::io;
@@ -10,14 +11,15 @@ use crate::files;
 use crate::opening;
 use crate::types::{Member, NodeId};
 
-/// The newest format of a data directory that this build opens. Format 2 is one whose log has gone on to level 2.
+/// The newest data directory format that this build can open. Format 2 means that the log has reached feature level 2.
 pub const FORMAT: u32 = 2;
 pub(crate) const FILE: &str = "IDENTITY";
 
-/// Keep builds away that would not know what the entries of this level mean, and record the epoch of a restored cluster.
+/// Raises the format, so that builds without this feature level cannot open the directory, and records the epoch of a
+/// restored cluster.
 ///
 /// # Errors
-/// As the file system says; the file is as it was then.
+/// If the file cannot be read or written. It is unchanged in that case.
 pub fn mark(data: &Path, level: Level, epoch: Option<Epoch>) -> io::Result<()> {
     let format = if level < Level::TWO { 1 } else { 2 };
     match Identity::read(data).map_err(io::Error::other)? {
@@ -28,7 +30,7 @@ pub fn mark(data: &Path, level: Level, epoch: Option<Epoch>) -> io::Result<()> {
     }
 }
 
-/// The id of the cluster that these found together, in the order of their names.
+/// Derives the cluster ID from the cluster token and the initial members, which must be sorted by name.
 pub(crate) fn cluster_of<'a>(founders: impl Iterator<Item = &'a Member>, token: &str) -> u128 {
     let text = founders.fold(format!("{token}\n"), |text, it| text + &it.name + "=" + &it.peer + "\n");
     xxhash_rust::xxh3::xxh3_128(text.as_bytes()).max(1)
@@ -38,16 +40,17 @@ pub(crate) fn cluster_of<'a>(founders: impl Iterator<Item = &'a Member>, token: 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub format: u32,
-    /// 128 random (or, for founders of several, derived) bits, the same on every member.
+    /// The cluster ID. It is random for a cluster bootstrapped by one node, and derived for one bootstrapped by several.
     pub cluster: u128,
     pub node: NodeId,
-    /// Members known when the directory was made, to be dialled until the log tells better. `(id, name, peer, client)`.
+    /// The members that were known when the directory was created. They are dialed until the log has a membership.
     pub members: Vec<(NodeId, Member)>,
-    /// This node may call an election with these members as founders.
+    /// Whether this node is an initial member, which may initialize Raft with `members`.
     pub founder: bool,
-    /// Was told to ask for a vote when it joined.
+    /// Whether this node was asked to become a voter when it joined.
     pub votes: bool,
-    /// Of a founder that began with the state of another cluster: a hash of that, which is mixed into `cluster`. Else 0.
+    /// For an initial member of a restored cluster, a hash of the restored state, which is mixed into `cluster`.
+    /// Otherwise 0.
     pub origin: u128,
     /// The epoch of a restored cluster, once it has begun. It tells two restores with the same cluster id apart, also
     /// before the log is replayed.
@@ -55,7 +58,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Read the identity of a data directory; `None` if it has none yet.
+    /// Reads the identity of a data directory. Returns `None` if it has none yet.
     ///
     /// # Errors
     /// If the file cannot be read, is damaged, or is of a newer format.
@@ -69,15 +72,15 @@ impl Identity {
         Self::parse(&text).map(Some).map_err(|reason| format!("{}: {reason}", path.display()))
     }
 
-    /// Write the identity of a new data directory, durably and at once.
+    /// Writes the identity file, atomically and durably.
     ///
     /// # Errors
-    /// As the file system says.
+    /// If the file cannot be written.
     pub fn write(&self, data: &Path) -> io::Result<()> {
         opening::put(data, FILE, self.print().as_bytes())
     }
 
-    /// Whether this is one of several founders that were given this token.
+    /// Returns whether the cluster was bootstrapped by several members with this cluster token.
     #[must_use]
     pub fn was_founded_with(&self, token: &str) -> bool {
         cluster_of(self.members.iter().map(|(_, member)| member), token) ^ self.origin == self.cluster
@@ -135,9 +138,11 @@ impl Identity {
         match format {
             None => Err("no format line: not a Coracle data directory".into()),
             Some(newer) if newer > FORMAT => Err(format!(
-                "written by a newer version (format {newer}, this one knows {FORMAT}): start the newer version"
+                "written by a newer version (format {newer}; this version supports up to {FORMAT}): start the newer version"
             )),
-            Some(_) if identity.node == 0 || identity.cluster == 0 => Err("node or cluster missing".into()),
+            Some(_) if identity.node == 0 || identity.cluster == 0 => {
+                Err("the node ID or the cluster ID is missing".into())
+            }
             Some(format) => Ok(Identity { format, ..identity }),
         }
     }
@@ -166,7 +171,7 @@ mod tests {
         assert_eq!(Identity::parse(&identity().print()), Ok(identity()));
     }
 
-    /// Builds that know no levels refuse the mark: they would lead by rules of their own.
+    /// Builds without feature levels reject the new format. As leaders, they would apply entries by different rules.
     #[test]
     fn a_higher_level_is_marked_once() {
         let folder = tempfile::tempdir().unwrap();

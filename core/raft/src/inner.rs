@@ -1,4 +1,4 @@
-//! The parts of a running node and how they are put together.
+//! Assembles a running node from its parts, starts its background tasks, and shuts it down.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -39,7 +39,7 @@ use crate::world::{self, wall};
 
 pub type Raft = openraft::Raft<Types, Machine>;
 
-/// A running node.
+/// The parts of a running node.
 pub struct Inner {
     pub id: NodeId,
     pub cluster: u128,
@@ -51,12 +51,12 @@ pub struct Inner {
     pub peers: Peers,
     pub peers_seen: Arc<PeersSeen>,
     pub key: Key,
-    /// Where members say that they are.
+    /// The addresses that members have announced.
     pub board: Board,
     pub rejoin: members::rejoin::Rejoin,
     /// The store's live bytes when the disk was found full; 0 while it is not.
     pub live_when_full: AtomicU64,
-    /// Held by the change of members that is under way, on the leader.
+    /// Held on the leader for the duration of a membership change.
     pub changing: tokio::sync::Mutex<()>,
     /// Limits the warnings about membership changes that cannot commit.
     pub blocked_changes: crate::network::Seldom<&'static str>,
@@ -64,14 +64,14 @@ pub struct Inner {
     pub contact: Contact,
     pub renewals: Renewals,
     pub proposals: Gather<Proposal>,
-    /// The clock of sessions, while this node leads.
+    /// The expiry deadlines of all sessions, while this node is the leader.
     deadlines: Mutex<Option<Deadlines>>,
     /// How far the wall clocks of the voters are ahead of log time, in milliseconds, while this node leads.
     clocks: Mutex<BTreeMap<NodeId, i64>>,
     pub wishes: Wishes,
     pub founding_quota: u64,
     pub holds_level: bool,
-    /// Held by whoever changes the settings of the cluster, while this node leads.
+    /// Held on the leader for the duration of a change to the cluster settings.
     pub settling: Arc<tokio::sync::Mutex<()>>,
     pub checkpoint_bytes: u64,
     pub checkpoint_interval: Duration,
@@ -81,7 +81,7 @@ pub struct Inner {
     pub answered: Arc<Answered>,
     pub failed: AtomicU64,
     pub leader_changes: AtomicU64,
-    /// This node leads and has not heard a majority for longer than any hiccup.
+    /// This node is the leader, but has not heard from a majority for longer than a brief disruption would explain.
     pub majority_lost: AtomicBool,
     pub sessions_expired: AtomicU64,
     pub checkpoint_figures: Arc<CheckpointFigures>,
@@ -100,8 +100,12 @@ impl Inner {
             .map_err(|reason| StartError::Listen { address: options.peer_listen, reason })?;
         let identity = opening::identify(&options)?;
         let has_tried = Key::is_in(&options.data);
-        let key = Key::of(&options.data)
-            .map_err(|error| StartError::Data(format!("no key in {}: {error}", options.data.display())))?;
+        let key = Key::of(&options.data).map_err(|error| {
+            StartError::Data(format!(
+                "cannot read or create the member key in {}: {error}",
+                options.data.display()
+            ))
+        })?;
         let (wal, disk, applied) = {
             let (data, identity, segment_bytes) =
                 (options.data.clone(), identity.clone(), options.segment_bytes);
@@ -170,7 +174,7 @@ impl Inner {
         let raft = RaftDoor { raft: node.raft.clone(), seen: node.peers_seen.clone(), wal: node.wal.stats() };
         let door = Door { raft, node: Arc::downgrade(&node) };
         let mut limits = Limits::default();
-        // TLS, the greetings, and the check for a second process with the same identity.
+        // The handshake covers TLS, the hello exchange, and the check for a second process with the same identity.
         limits.handshake = timing.with_round_trips(limits.handshake, 8);
         let server = Server::start(listener, limits, node.peers.clone(), Arc::new(door));
         *node.server.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
@@ -207,7 +211,7 @@ impl Inner {
         *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks.into_iter().map(spawn).collect();
     }
 
-    /// One read-index round, for everybody who waits.
+    /// Runs one read-index round on behalf of all waiting reads.
     async fn round(&self) -> Result<u64, Circumstance> {
         let leader = self.leader().ok_or(Circumstance::NoLeader)?;
         if leader == self.id {
@@ -228,7 +232,7 @@ impl Inner {
         }
     }
 
-    /// Answer a question here, as the leader. `Failed(NotLeader)` if this node is not.
+    /// Handles a query on this node. Queries that need the leader return `Failed(NotLeader)` on other nodes.
     pub async fn answer(self: &Arc<Self>, ask: Ask, deadline: Instant) -> Answer {
         match ask {
             Ask::Hashes => return Answer::Hashes(self.shared.hashes()),
@@ -264,7 +268,7 @@ impl Inner {
             }
             Ask::Settings(Some(change)) => settings::change_here(self, *change, deadline).await,
             Ask::Hashes | Ask::Level | Ask::Voted | Ask::Clock | Ask::Settings(None) | Ask::News(_) => {
-                unreachable!("answered above")
+                unreachable!("these queries are handled above")
             }
         }
     }
@@ -279,7 +283,7 @@ impl Inner {
             .collect()
     }
 
-    /// Where it listens for peers.
+    /// Returns the address on which this node listens for peers.
     pub fn peer_address(&self) -> Option<SocketAddr> {
         self.server.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Server::address)
     }
@@ -292,7 +296,8 @@ impl Inner {
         self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The leader to be asked now. A leader without a majority is none, though it may call itself so for ever.
+    /// Returns the leader to send requests to. A leader that has lost its majority does not count, although Raft may
+    /// keep it in the leader state indefinitely.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         let alone = || self.majority_lost.load(Ordering::Acquire);
@@ -306,7 +311,7 @@ impl Inner {
         self.shared.leader() == Some(self.id)
     }
 
-    /// Whether log or state have no room to grow.
+    /// Returns whether the disk has no space for the log or the checkpoint to grow.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.wal.is_full() || self.disk.is_full()
@@ -320,7 +325,7 @@ impl Inner {
             id: self.id,
             cluster: self.cluster,
             term: metrics.current_term,
-            // The mirror may lag behind: a leader of another term is none of this one.
+            // The mirrored leader may be outdated. Do not report the leader of another term with this term.
             leader: self.leader().filter(|leader| metrics.current_leader == Some(*leader)),
             last_log: metrics.last_log_index.unwrap_or(0),
             committed: metrics.local_committed.map_or(0, |id| id.index),
@@ -354,19 +359,19 @@ impl Inner {
         self.peers.close();
         let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         futures::future::join_all(tasks.into_iter().map(world::Task::abort)).await;
-        // Raft never saw these; who proposed them is told so.
+        // These proposals never reached Raft. Dropping them reports an error to their callers.
         drop(self.proposals.take());
         if self.shared.failure().is_none()
             && let Err(error) = leader::checkpoint_now(self).await
         {
-            tracing::warn!(%error, "no last checkpoint; the log will be replayed");
+            tracing::warn!(%error, "cannot write the final checkpoint; the log will be replayed at the next start");
         }
         let (disk, seen) = (self.disk.clone(), self.peers_seen.clone());
         let _ = world::spawn_blocking(move || (disk.close(), seen.save())).await;
     }
 }
 
-/// Where these are not openraft's defaults, docs/internals/adr/0001 says why.
+/// Builds openraft's configuration. ADR 0001 explains the values that differ from openraft's defaults.
 fn config(timing: Timing) -> Config {
     Config {
         cluster_name: "coracle".into(),
@@ -378,7 +383,7 @@ fn config(timing: Timing) -> Config {
         api_channel_size: Some(8192),
         snapshot_policy: SnapshotPolicy::Never,
         install_snapshot_timeout: 600_000,
-        // Only the checkpoints' duty knows what may go.
+        // Only the checkpoint task decides which entries may be purged.
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 4096,
         allow_log_reversion: Some(false),

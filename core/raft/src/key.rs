@@ -1,7 +1,7 @@
-//! The key of a member: drawn when its data directory is new, and known to the cluster by its public half.
+//! A member's signing key. It is generated with the data directory, and the cluster knows the public key.
 //!
-//! With it a member proves who it is when it speaks from another address, and when it asks again to be admitted. The secret
-//! half never leaves the directory.
+//! A member uses the key to prove its identity when it announces a new address, and when it repeats a request to
+//! join. The private key never leaves the data directory.
 
 use std::io;
 use std::path::Path;
@@ -13,27 +13,27 @@ use crate::files;
 use crate::opening::{create_private, put};
 use crate::world;
 
-/// Its name in the data directory: 32 secret bytes, readable to the owner alone.
+/// The name of the key file in the data directory. It holds 32 secret bytes, and only the owner can read it.
 pub const FILE: &str = "KEY";
 
-/// The half that everybody may know.
+/// An Ed25519 public key.
 pub type PublicKey = ByteArray<32>;
 pub type Signature = ByteArray<64>;
 
-/// The key in a data directory.
+/// The Ed25519 key pair of a data directory.
 #[derive(Debug)]
 pub struct Key(Ed25519KeyPair);
 
 impl Key {
-    /// Whether a node has ever been started on this directory.
+    /// Returns whether the directory has a key, which means that a node has been started on it before.
     pub(crate) fn is_in(data: &Path) -> bool {
         files::current().open_as(&data.join(FILE), files::Open::Read).is_ok()
     }
 
-    /// Read it, or draw one if there is none; a directory that is not there yet is made.
+    /// Reads the key, or generates one if there is none. Creates the directory if it does not exist.
     ///
     /// # Errors
-    /// As the file system says; if the file is no key.
+    /// If the file cannot be read or written, or does not contain a valid key.
     pub fn of(data: &Path) -> io::Result<Self> {
         let path = data.join(FILE);
         let secret = match files::read(&*files::current(), &path) {
@@ -41,7 +41,12 @@ impl Key {
             Err(error) if error.kind() == io::ErrorKind::NotFound => draw(data)?.to_vec(),
             Err(error) => return Err(error),
         };
-        let damaged = |_| io::Error::new(io::ErrorKind::InvalidData, format!("{} is no key", path.display()));
+        let damaged = |_| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("{} does not contain a valid key", path.display()),
+            )
+        };
         Ed25519KeyPair::from_seed_unchecked(&secret).map(Self).map_err(damaged)
     }
 
@@ -67,17 +72,17 @@ fn draw(data: &Path) -> io::Result<[u8; 32]> {
     Ok(secret)
 }
 
-/// Whether the owner of this key has signed this text.
+/// Returns whether `signature` is a valid signature of `text` by this key.
 #[must_use]
 pub fn signed(by: &PublicKey, text: &[u8], signature: &Signature) -> bool {
     UnparsedPublicKey::new(&ED25519, &by[..]).verify(text, &signature[..]).is_ok()
 }
 
-/// Files of a start that was cut short, before the directory had an identity, and those of a fresh volume: it is as good
-/// as empty.
+/// Returns whether a directory still counts as empty if it has this entry. That is true of the files of a start that
+/// was interrupted before the identity was written, and of the files of a fresh volume.
 #[must_use]
 pub fn is_trace(name: &std::ffi::OsStr) -> bool {
-    // These close a new cluster, and so are there before it.
+    // These enable authentication for a new cluster, so they exist before it is bootstrapped.
     let of_founders = ["ADMIN", "admin.token", "peer.secret"];
     let whole = name.to_str().map(|name| name.strip_suffix(".new").unwrap_or(name));
     ["LOCK", "IDENTITY.new", FILE, "KEY.new"].iter().any(|trace| name == *trace)
@@ -85,13 +90,13 @@ pub fn is_trace(name: &std::ffi::OsStr) -> bool {
         || is_of_volume(name)
 }
 
-/// Whether a node makes what has this name in its directory.
+/// Returns whether a node creates an entry with this name in its data directory.
 #[must_use]
 pub fn is_of_a_node(name: &std::ffi::OsStr) -> bool {
     (is_trace(name) && !is_of_volume(name)) || name.to_str().is_some_and(crate::opening::is_forgotten)
 }
 
-/// What file systems and tools put into a directory that people call empty.
+/// Returns whether file systems or tools create this entry in an otherwise empty directory.
 pub(crate) fn is_of_volume(name: &std::ffi::OsStr) -> bool {
     let of_file_systems =
         ["lost+found", ".snapshot", ".snapshots", ".zfs", ".fseventsd", ".Spotlight-V100", ".Trashes"];
@@ -111,6 +116,6 @@ mod tests {
         assert!(!signed(&key.public(), b"n1 is at h:2", &signature));
         assert!(!signed(&other.public(), b"n1 is at h:1", &signature));
         std::fs::write(here.path().join(FILE), "short").unwrap();
-        assert!(Key::of(here.path()).unwrap_err().to_string().contains("no key"));
+        assert!(Key::of(here.path()).unwrap_err().to_string().contains("valid key"));
     }
 }

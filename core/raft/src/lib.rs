@@ -1,7 +1,8 @@
-//! Replication: openraft wrapped, a write-ahead log, a checkpoint, snapshots, peers, the read barrier.
+//! Raft replication for Coracle, built on openraft: the write-ahead log, checkpoints, snapshots, the peer transport,
+//! membership and linearizable reads.
 //!
-//! The only crate that names openraft and redb. The server asks a [`Node`]; what the node applies is a
-//! [`coracle_store::Store`]. Stations ③ (propose), ④ (log), and the thread to ⑤ (apply) and ⑥ (wake).
+//! The server uses this crate through a [`Node`], which applies committed entries to a [`coracle_store::Store`]. No
+//! other crate depends on openraft or redb.
 
 pub mod backup;
 pub mod checkpoint;

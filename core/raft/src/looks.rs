@@ -1,15 +1,15 @@
-//! What looks at the state cost: while one looks, nothing is applied.
+//! Measures the cost of reads of the state. No entry can be applied during a read, so long reads delay writes.
 //!
-//! Counted only with the feature `steps`, for tests. Without it nothing is there.
+//! Reads are measured only with the feature `steps`, for tests. Without it, these types are empty.
 
 use std::time::Duration;
 
-/// The longest look there was.
+/// The highest cost of any single read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Longest {
-    /// Rows that one of them went over.
+    /// The most rows that one read visited.
     pub rows: u64,
-    /// For how long one of them held the state. Says something on a quiet machine only.
+    /// The longest time that one read held the lock on the state. Meaningful only on an otherwise idle machine.
     pub took: Duration,
 }
 
@@ -25,7 +25,7 @@ mod counted {
     #[derive(Default)]
     pub struct Looks(Mutex<Longest>);
 
-    /// One look, until it is dropped.
+    /// Measures one read until it is dropped.
     pub struct Look<'a>(&'a Looks, u64, Instant);
 
     impl Looks {

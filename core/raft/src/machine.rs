@@ -1,4 +1,4 @@
-//! ⑤ Apply: openraft's state machine over the store.
+//! Implements openraft's state machine: applies committed entries to the store, and installs snapshots.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -17,16 +17,16 @@ use crate::shared::{Applied, Shared};
 use crate::types::{CommittedLeaderId, Entry, LogId, Member, NodeId, SnapshotMeta, StoredMembership, Types};
 use crate::world;
 
-/// A snapshot as openraft hands it around.
+/// The snapshot type that openraft passes around.
 pub type Snapshot = openraft::Snapshot<CommittedLeaderId, NodeId, Member, SnapshotData>;
 
-/// The state machine of one node. Applying touches memory only; the checkpoint follows behind.
+/// The state machine of one node. Applying an entry touches only memory, and the checkpoint is written later.
 pub struct Machine {
     shared: Arc<Shared>,
     disk: Arc<Disk>,
-    /// Log entries that are refused instead of applied (ADR 0016).
+    /// The indexes of log entries that are rejected instead of applied (ADR 0016).
     refused: Vec<u64>,
-    /// The data directory, and the level of the log and the epoch for which it is marked.
+    /// The data directory. `marked` is the feature level and the epoch that its identity file is known to record.
     data: PathBuf,
     marked: (Level, Option<Epoch>),
 }
@@ -37,8 +37,8 @@ impl Machine {
         Self { shared, disk, refused, data, marked: (Level::FIRST, None) }
     }
 
-    /// Nothing of a new level is answered before older builds are kept away from this directory, and nothing of a new
-    /// epoch before the directory names it.
+    /// Records a new feature level or epoch in the identity file. This happens before any response that depends on
+    /// it, so that older builds can no longer open the directory by then.
     fn mark(&mut self) {
         let (level, epoch) = {
             let store = &self.shared.read().store;
@@ -48,9 +48,9 @@ impl Machine {
         if (level, epoch) > self.marked {
             match identity::mark(&self.data, level, epoch) {
                 Ok(()) => self.marked = (level, epoch),
-                // Once more with the next entry.
+                // Retried with the next entry.
                 Err(error) => {
-                    tracing::warn!(%error, "the data directory is not marked for its level of the log");
+                    tracing::warn!(%error, "cannot record the feature level and epoch in the data directory; retrying with the next entry");
                 }
             }
         }
@@ -66,8 +66,8 @@ impl RaftStateMachine<Types> for Machine {
         Ok((applied.position, applied.membership.clone()))
     }
 
-    /// The whole batch under one lock, then the wakers, then the answers: whoever is answered or woken sees the state
-    /// that answered or woke him.
+    /// Applies the whole batch under one lock, then wakes the watchers, then sends the replies. A task that is woken or
+    /// gets a reply therefore sees the state that caused it.
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
@@ -97,7 +97,7 @@ impl RaftStateMachine<Types> for Machine {
                 let level = applied.store.level();
                 if level > world::newest_level() {
                     let reason = format!(
-                        "the cluster has gone on to level {} of the log and this version knows {}: start the newer version",
+                        "the cluster is at feature level {}, but this version supports only up to {}: start the newer version",
                         level.0,
                         world::newest_level().0
                     );
@@ -133,7 +133,7 @@ impl RaftStateMachine<Types> for Machine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         let (store, position) = self.disk.install(snapshot, || self.shared.stopping()).await?;
         if position.snapshot_meta() != *meta {
-            return Err(io::Error::other("the snapshot stands elsewhere than announced"));
+            return Err(io::Error::other("the snapshot's log position differs from the announced one"));
         }
         let Position { applied, membership, .. } = position;
         *self.shared.write() = Applied { store, position: applied, membership, unsaved: 0 };
@@ -148,7 +148,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// What a batch of entries has done.
+/// The changes and lease updates that a batch of entries has produced.
 #[derive(Default)]
 struct News {
     changes: Vec<Arc<Change>>,
@@ -163,7 +163,7 @@ impl News {
 }
 
 impl Machine {
-    /// Wake those whom the changes concern; `None` if they cannot be told apart any more: everybody.
+    /// Wakes the watchers that the changes affect, or all watchers if the individual changes are not available.
     fn announce(&self, changes: Option<&News>) {
         let (index, revision) = {
             let applied = self.shared.read();
@@ -194,11 +194,14 @@ pub fn apply_entry(shared: &Shared, applied: &mut Applied, entry: &Entry, is_ref
         EntryPayload::Normal(payload) => {
             let before = applied.store.revision();
             shared.clock.saw(payload.time);
-            // Nothing is no command: time passes, and that is all.
+            // An empty command is invalid, so it only advances log time.
             let command = if is_refused { &[][..] } else { &payload.command };
             let reply = applied.store.apply(payload.time, command);
             if is_refused {
-                tracing::warn!(index = entry.log_id.index, "log entry refused, as asked for");
+                tracing::warn!(
+                    index = entry.log_id.index,
+                    "log entry skipped, as requested by --refuse-entry"
+                );
             }
             applied.unsaved += payload.command.len() as u64;
             shared.sample_hash(&applied.store, before);
@@ -207,8 +210,8 @@ pub fn apply_entry(shared: &Shared, applied: &mut Applied, entry: &Entry, is_ref
     }
 }
 
-/// Tells openraft how far the durable checkpoint reaches. It builds nothing: the checkpoint *is* the snapshot, and is
-/// spooled to a file only when a peer needs one.
+/// Reports the position of the durable checkpoint to openraft. It builds nothing: the checkpoint *is* the snapshot,
+/// and is written to a snapshot file only when a peer needs one.
 pub struct Builder {
     disk: Arc<Disk>,
     applied: Option<LogId>,

@@ -1,4 +1,4 @@
-//! ③ One node of the cluster: all that a server may ask of replication.
+//! The public interface of one cluster node. The server reaches replication only through [`Node`].
 
 mod errors;
 
@@ -24,44 +24,45 @@ use crate::traced::{self, Stage};
 use crate::types::{Member, NodeId};
 pub use crate::wake::Watch;
 
-/// How a node is started.
+/// The configuration with which a node starts.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Holds the log, the checkpoints and the identity; created if absent.
+    /// The data directory, which holds the log, the checkpoints and the identity. Created if it does not exist.
     pub data: PathBuf,
-    /// This node as others shall know it. `member.peer` may name port 0 only in tests.
+    /// This node's name and addresses, as other members will see them. `member.peer` may have port 0 only in tests.
     pub member: Member,
-    /// Somebody has said that others find this node at `member.peer`; otherwise it is only where it listens.
+    /// Whether the operator set `member.peer` explicitly. Otherwise it is only derived from the listen address.
     pub is_advertised: bool,
-    /// Where peers connect.
+    /// The address on which this node listens for peers.
     pub peer_listen: SocketAddr,
-    /// How peers prove themselves to each other; the default is plain TCP.
+    /// How peers authenticate to each other. The default is plain TCP without authentication.
     pub keyring: Keyring,
-    /// How the cluster is found if the data directory is empty; ignored otherwise.
+    /// Whether to bootstrap or join a cluster if the data directory is empty.
     pub start: Start,
-    /// Settings of the cluster that this node was given. They come into force when all voters were given the same.
+    /// The cluster settings given by this node's flags. A setting takes effect when all voters have the same value.
     pub wishes: Wishes,
-    /// The quota of a cluster that is new when this node leads it, if its members were given none.
+    /// The quota, in bytes, that this node sets as the leader of a new cluster if the members' flags do not set one.
     pub founding_quota: u64,
-    /// Checkpoint after about so many bytes of log (the nodes take turns), or `checkpoint_interval` if anything changed.
+    /// A checkpoint is written after about this many bytes of log. Voters stagger their checkpoints.
     pub checkpoint_bytes: u64,
+    /// A checkpoint is also written after this much time, if anything has changed.
     pub checkpoint_interval: Duration,
-    /// Size of a log segment file in bytes; `None`: what fits the disk.
+    /// The size of a log segment file in bytes. `None` derives it from the size of the disk.
     pub segment_bytes: Option<u64>,
-    /// Log kept behind the checkpoint for members that lag, in entries and in bytes, whichever is less: a member that
-    /// was away for longer gets a snapshot.
+    /// How much log is retained behind the checkpoint for lagging members, in entries and in bytes. The smaller limit
+    /// applies. A member that is further behind receives a snapshot.
     pub keep_entries: u64,
     pub keep_bytes: u64,
-    /// Log entries, by their indexes, that are refused instead of applied: the same on all nodes (ADR 0016).
+    /// The indexes of log entries to reject instead of applying them. Must be the same on all nodes (ADR 0016).
     pub refuse_entries: Vec<u64>,
-    /// The level of the log does not rise while this node is a member, so that older builds can come back (ADR 0015).
+    /// Keeps the feature level from rising while this node is a member, so that a downgrade stays possible (ADR 0015).
     pub holds_level: bool,
     /// Heartbeat interval and election timeout.
     pub timing: Timing,
 }
 
 impl Options {
-    /// Defaults for everything that is not asked for.
+    /// Creates options with default values for everything but the arguments.
     #[must_use]
     pub fn new(data: PathBuf, member: Member, peer_listen: SocketAddr, start: Start) -> Self {
         Self {
@@ -85,25 +86,25 @@ impl Options {
     }
 }
 
-/// How an empty data directory becomes a member.
+/// How a node with an empty data directory becomes a cluster member.
 #[derive(Debug, Clone)]
 pub enum Start {
-    /// Founding member of a new cluster. All founders are given the same list and token, and the cluster's id is
-    /// derived from them. A cluster of one lists only itself and draws a random id.
+    /// Bootstraps a new cluster as one of its initial members. All initial members are given the same list and token,
+    /// from which the cluster ID is derived. A single-node cluster lists only itself and generates a random ID.
     Found { members: Vec<Member>, token: String },
-    /// Admitted by a running cluster (`POST /v1/members` answered these).
+    /// Joins a running cluster, with the values that `POST /v1/members` returned.
     Join {
         id: NodeId,
         cluster: u128,
         members: Vec<(NodeId, Member)>,
-        /// Ask for a vote as soon as it has caught up.
+        /// Whether to request promotion to a voter as soon as this node has caught up.
         votes: bool,
     },
 }
 
-/// A node's view of itself and its cluster; cheap.
+/// A node's view of itself and its cluster. It is cheap to obtain.
 #[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "each is an alarm of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "each flag is an independent alarm")]
 pub struct Status {
     pub id: NodeId,
     pub cluster: u128,
@@ -114,7 +115,7 @@ pub struct Status {
     pub applied: u64,
     /// Log index up to which the checkpoint is durable.
     pub checkpointed: u64,
-    /// Log index up to which the log has been forgotten.
+    /// Log index up to which the log has been purged.
     pub purged: u64,
     pub revision: Revision,
     pub compact_revision: Revision,
@@ -124,52 +125,52 @@ pub struct Status {
     pub hash: u128,
     pub live_bytes: u64,
     pub settings: Settings,
-    /// A replica has reported another hash for the same revision.
+    /// A replica has reported a different state hash for the same revision.
     pub diverged: bool,
-    /// And no majority of the voters is known to have this one.
+    /// Replicas have diverged, and no majority of the voters is known to have this node's state.
     pub doubted: bool,
-    /// The log has no space.
+    /// The disk has no space for the log.
     pub full: bool,
-    /// Checkpoints, or a snapshot on its way in, have no space.
+    /// The disk has no space for checkpoints, or for a snapshot that is being installed.
     pub state_full: bool,
-    /// Set when the node has stopped by itself.
+    /// The reason, if the node has stopped itself.
     pub stopped: Option<Arc<str>>,
 }
 
-/// One member, as this node knows it. Replication figures are known on the leader only.
+/// One member, as seen by this node. Replication progress is known only on the leader.
 #[derive(Debug, Clone)]
 pub struct MemberStatus {
     pub id: NodeId,
     pub member: Member,
     pub voter: bool,
     pub leader: bool,
-    /// Last log index known to be stored there.
+    /// The last log index that the member is known to have stored.
     pub matched: Option<u64>,
-    /// A connection to it works.
+    /// Whether a connection to the member works. `None` if none has been tried.
     pub reachable: Option<bool>,
-    /// What is under way with it.
+    /// The membership change that is in progress for this member, if any.
     pub change: Option<Change>,
 }
 
-/// A change of a member that has begun. The leader brings it to its end, whoever asked for it.
+/// A membership change that is in progress. The leader completes it even if the requester disconnects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// It becomes a voter.
+    /// The member is becoming a voter.
     Promotion,
-    /// It is taken out.
+    /// The member is being removed.
     Removal,
 }
 
-/// Handle to a running node; clones are cheap and share it.
+/// A handle to a running node. Clones are cheap and refer to the same node.
 #[derive(Clone)]
 pub struct Node(pub(crate) Arc<Inner>);
 
 impl Node {
-    /// Open the data directory, replay, listen for peers, take part.
+    /// Opens the data directory, replays the log, listens for peers and starts taking part in consensus.
     ///
     /// # Errors
-    /// See [`StartError`]; nothing is left running.
-    // A box that is not inlined, or each crate that starts a node compiles all of Raft again.
+    /// See [`StartError`]. Nothing is left running after an error.
+    // Boxed and not inlined, because otherwise every crate that starts a node would compile all of Raft again.
     #[inline(never)]
     pub fn start(
         options: Options,
@@ -178,85 +179,85 @@ impl Node {
         Box::pin(async move { Inner::start(options, program).await.map(Self) })
     }
 
-    /// Put a command into the log (forwarding it to the leader if that is another node) and answer what applying it
-    /// answered. Dropping the future does not take the command back.
+    /// Appends a command to the log and returns the result of applying it. A follower forwards the command to the
+    /// leader. Dropping the future does not cancel the command.
     ///
     /// # Errors
-    /// A circumstance; see [`Circumstance::effect_unknown`].
+    /// If the node cannot serve the request. [`Unavailable::effect_unknown`] tells whether it may have been applied.
     pub async fn propose(&self, command: &Command, deadline: Instant) -> Result<Reply, Circumstance> {
         self.0.propose(traced::entry(command), deadline).await
     }
 
-    /// Wait until this node's state reflects everything acknowledged anywhere before the call (read index, shared
-    /// with all other waiting reads).
+    /// Waits until this node's state reflects every write that any node acknowledged before the call. Concurrent
+    /// reads share one read-index round.
     ///
     /// # Errors
-    /// A circumstance, before the deadline.
+    /// If that cannot be confirmed before the deadline.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<(), Circumstance> {
         self.0.read_barrier(deadline).await
     }
 
-    /// Look at the state as this node has it. Short, never across an await.
+    /// Reads this node's local state. The closure blocks the applying of entries, so it must be short.
     pub fn read<T>(&self, look: impl FnOnce(&Store) -> T) -> T {
         let applied = self.0.shared.read();
         let _counted = self.0.shared.looks.begin();
         look(&applied.store)
     }
 
-    /// What the longest look has cost since the last call; known only with the feature `steps`.
+    /// Returns the cost of the longest read since the last call. Measured only with the feature `steps`.
     #[must_use]
     pub fn longest_look(&self) -> Longest {
         self.0.shared.looks.take()
     }
 
-    /// Wait until this node has applied a revision that some reply has named.
+    /// Waits until this node has applied `revision`, which must come from a reply.
     ///
     /// # Errors
-    /// [`Circumstance::Behind`] if it has not by the deadline.
+    /// [`Unavailable::Behind`] if the deadline passes first.
     pub async fn wait_revision(&self, revision: Revision, deadline: Instant) -> Result<(), Circumstance> {
         let _timer = (self.0.shared.revision.reached() < revision.0).then(|| traced::during(Stage::CatchUp));
         self.0.shared.revision.wait(revision.0, deadline).await.map_err(|_| Circumstance::Behind)
     }
 
-    /// The revision up to which every [`Watch`] has been told.
+    /// Returns the revision up to which every [`Watch`] has been notified.
     #[must_use]
     pub fn announced(&self) -> Revision {
         Revision(self.0.shared.revision.reached())
     }
 
-    /// The cluster's id and the term, without the rest of a [`Status`].
+    /// Returns the cluster ID and the current term, without building a whole [`NodeStatus`].
     #[must_use]
     pub fn cluster_and_term(&self) -> (u128, u64) {
         (self.0.cluster, self.0.raft.metrics().borrow_watched().current_term)
     }
 
-    /// Time since this node last knew that it was up to date (for `max_stale`).
+    /// Returns the time since this node last knew that it was up to date. Used for `max_stale`.
     #[must_use]
     pub fn staleness(&self) -> Duration {
         self.0.contact.staleness()
     }
 
-    /// A read barrier that was asked for at this moment has been passed: staleness counts from there.
+    /// Records that a read barrier requested at `at` has completed. Staleness is measured from that moment.
     pub fn was_fresh(&self, at: Instant) {
         self.0.contact.was_fresh(at);
     }
 
-    /// Whether this node has been without a leader for longer than an election explains.
+    /// Returns whether this node has been without a leader for longer than an election can explain.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.0.contact.is_cut_off()
     }
 
-    /// Resolves the next time that this node is found to be cut off: about once a second for as long as it is.
+    /// Resolves the next time that this node detects that it is cut off, which happens about once a second while it is.
     pub fn cut_off(&self) -> impl Future<Output = ()> {
         self.0.contact.cut_off.notified()
     }
 
-    /// Give up a step of a renewal when this node is found to be cut off: the time that the session has left is better spent
-    /// at another node. Not for a step that writes, whose effect would be unknown.
+    /// Runs one step of a session renewal, but gives up when this node is cut off, so that the client can use the
+    /// rest of the session's TTL to try another node. Do not use it for a write, whose effect would be unknown.
     ///
     /// # Errors
-    /// [`Circumstance::NoLeader`], or that of the step.
+    /// [`Unavailable::NoLeader`], or the error of the step.
     pub async fn unless_cut_off<T, E: From<Circumstance>>(
         &self,
         step: impl Future<Output = Result<T, E>>,
@@ -268,10 +269,10 @@ impl Node {
         }
     }
 
-    /// Renew a session: answers the time it is good for, counted from when the renewal arrived here.
+    /// Renews a session and returns its TTL, which counts from the arrival of the renewal at this node.
     ///
     /// # Errors
-    /// [`RenewError::Expired`] for good; a circumstance if nobody could be asked.
+    /// [`RenewError::Expired`], which is final, or [`RenewError::Unavailable`] if no leader confirmed the renewal.
     pub async fn renew(&self, session: SessionId, deadline: Instant) -> Result<Duration, RenewError> {
         let _timer = traced::during(Stage::Confirm);
         match self.unless_cut_off(self.0.ask_leader(Ask::Renew(session), deadline)).await {
@@ -282,8 +283,8 @@ impl Node {
         }
     }
 
-    /// Remaining validity of sessions as the leader counts it; `None` for those unknown to it or if no leader can be
-    /// asked. For people, not for decisions.
+    /// Returns the remaining TTL of each session, as measured by the leader. An element is `None` if the leader does
+    /// not know the session or cannot be reached. The values are for display only.
     pub async fn validity(&self, sessions: &[SessionId], deadline: Instant) -> Vec<Option<Duration>> {
         match self.0.ask_leader(Ask::Validity(sessions.to_vec()), deadline).await {
             Ok(Answer::Validity(left)) if left.len() == sessions.len() => {
@@ -293,7 +294,7 @@ impl Node {
         }
     }
 
-    /// Be woken by changes of a selection. Register first, then read, then wait: nothing is missed.
+    /// Registers a watch on the selected keys. To miss no change, register first, then read, then wait.
     #[must_use]
     pub fn watch(&self, selection: Selection) -> Watch {
         self.0.shared.hub.watch(selection)
@@ -304,13 +305,13 @@ impl Node {
         self.0.id
     }
 
-    /// The leader this node follows, read from an atomic; `None` if it has not been heard of for a while.
+    /// Returns the current leader, or `None` if it has been silent for a while. Only reads atomics.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.0.leader()
     }
 
-    /// Which voters are missing, for people; `None` while there is a leader.
+    /// Returns a message that explains why there is no leader, such as which voters are down. `None` if there is one.
     #[must_use]
     pub fn why_no_leader(&self) -> Option<String> {
         self.0.why_no_leader()
@@ -332,19 +333,19 @@ impl Node {
         self.0.members()
     }
 
-    /// Whether a member has spoken with this node since its start.
+    /// Returns whether a member has exchanged gossip with this node since this node started.
     #[must_use]
     pub fn has_met(&self, member: NodeId) -> bool {
         self.0.peers_seen.knows(member)
     }
 
-    /// Figures for metrics.
+    /// Returns the counters and gauges from which the server builds its metrics.
     #[must_use]
     pub fn figures(&self) -> Figures {
         self.0.figures()
     }
 
-    /// Admit a member as a learner (any node may be asked): its new id.
+    /// Adds a member as a learner and returns its new ID. Can be called on any node.
     ///
     /// # Errors
     /// See [`MemberError`].
@@ -352,7 +353,7 @@ impl Node {
         self.0.change_members(Ask::Admit(member), deadline).await
     }
 
-    /// Make a learner a voter.
+    /// Promotes a learner to a voter.
     ///
     /// # Errors
     /// See [`MemberError`].
@@ -360,7 +361,7 @@ impl Node {
         self.0.change_members(Ask::Promote(id), deadline).await.map(drop)
     }
 
-    /// Remove a member for good; its id and data are never accepted again.
+    /// Removes a member permanently. Its ID and its data are never accepted again.
     ///
     /// # Errors
     /// See [`MemberError`].
@@ -368,7 +369,7 @@ impl Node {
         self.0.change_members(Ask::Remove(id), deadline).await.map(drop)
     }
 
-    /// Make a voter the leader.
+    /// Transfers leadership to a voter.
     ///
     /// # Errors
     /// See [`MemberError`].
@@ -376,12 +377,13 @@ impl Node {
         self.0.change_members(Ask::Transfer(id), deadline).await.map(drop)
     }
 
-    /// This node is found at another address than it was started with: by peers, by clients, or by both.
+    /// Announces a peer address, a client URL, or both, that differ from those this node was started with.
     pub fn here(&self, peer: Option<String>, client: Option<String>) {
         self.0.move_to(peer, client);
     }
 
-    /// If this node leads, let the voter lead that answers and has most of the log. False: there is none, or it does not.
+    /// Transfers leadership to the responsive voter with the longest log. Returns `false` if there is no such voter,
+    /// or if this node is not the leader.
     ///
     /// # Errors
     /// See [`MemberError`].
@@ -389,7 +391,7 @@ impl Node {
         self.0.let_another_lead(deadline).await
     }
 
-    /// Change settings of the cluster.
+    /// Changes cluster settings.
     ///
     /// # Errors
     /// See [`SettingsError`].
@@ -397,13 +399,13 @@ impl Node {
         self.0.configure(change, deadline).await
     }
 
-    /// Resolves with the reason when the node has stopped by itself (failing disk, broken invariant, removed).
+    /// Resolves with the reason when the node stops itself, as after a disk failure, a broken invariant or its removal.
     pub async fn stopped(&self) -> Arc<str> {
         self.0.shared.failed().await
     }
 
-    /// Hand over leadership, stop taking part, write a last checkpoint, close. The data directory can be opened again
-    /// when the last handle is dropped.
+    /// Hands over leadership, leaves consensus, writes a final checkpoint and closes the storage. The data directory
+    /// can be opened again once the last handle is dropped.
     pub async fn shutdown(&self) {
         self.0.shutdown().await;
     }

@@ -1,4 +1,5 @@
-//! Opening a data directory: whose it is, and whether log and state are of one piece.
+//! Opens a node's data directory: reads or creates its identity, and checks that the log and the checkpoint belong
+//! together.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,12 +19,12 @@ use crate::types::{LogId, Member, Membership, NodeId};
 use crate::wal::{self, Wal};
 use crate::world;
 
-/// What a node keeps in its directory, its key aside.
+/// The files that a node keeps in its data directory, except for its key.
 const FILES: [&str; 6] =
     ["IDENTITY", "IDENTITY.new", "HIGH-WATER", "PEERS", succession::REPLACED, succession::TRIALS];
 const FOLDERS: [&str; 3] = ["log", "state", "snapshots"];
 
-/// Whose data directory this is; a new one becomes what the options say.
+/// Returns the identity of the data directory. An empty directory gets a new identity from the options.
 pub fn identify(options: &Options) -> Result<Identity, StartError> {
     let data = &options.data;
     create_private(data)
@@ -41,7 +42,7 @@ pub fn identify(options: &Options) -> Result<Identity, StartError> {
             return Err(unfinished);
         }
         return Err(StartError::Data(format!(
-            "{} holds {foreign} and no IDENTITY: not a Coracle data directory. Choose an empty one with --data.",
+            "{} contains {foreign} but no IDENTITY file, so it is not a Coracle data directory. Set --data to an empty directory.",
             data.display()
         )));
     }
@@ -64,15 +65,15 @@ pub fn identify(options: &Options) -> Result<Identity, StartError> {
     Ok(identity)
 }
 
-/// A directory that belongs to this cluster and name, whatever else the options say, is used as it is; one that
-/// belongs to another is refused.
+/// Fails if the directory belongs to another node name or another cluster. Other differences from the options are
+/// ignored.
 fn check_same(identity: &Identity, options: &Options) -> Result<(), StartError> {
     let own = identity.members.iter().find(|(id, _)| *id == identity.node);
     if let Some((_, member)) = own
         && member.name != options.member.name
     {
         return Err(StartError::Data(format!(
-            "{} belongs to node {:?}, this one is called {:?}: choose another directory with --data, or the name with --name.",
+            "{} belongs to node {:?}, but this node is named {:?}: correct --data or --name.",
             options.data.display(),
             member.name,
             options.member.name
@@ -84,7 +85,7 @@ fn check_same(identity: &Identity, options: &Options) -> Result<(), StartError> 
         && identity.members.len() > 1
     {
         let wanted = found(members, token, &options.member)?;
-        // The same token with other addresses: members have moved, and `moved` looks who.
+        // The same token with different addresses means that members have moved. `moved_members` finds out which.
         if wanted.cluster != identity.cluster && !identity.was_founded_with(token) {
             return Err(StartError::Data(format!(
                 "{} belongs to another cluster ({:032x}) than the one described by --initial-cluster and --cluster-token ({:032x}).",
@@ -97,7 +98,7 @@ fn check_same(identity: &Identity, options: &Options) -> Result<(), StartError> 
     Ok(())
 }
 
-/// Leave a directory as empty as it was before a start that came to nothing.
+/// Removes the files that a failed start has created, except for the key.
 pub fn forget(data: &Path) {
     for file in FILES {
         let _ = files::current().remove(&data.join(file));
@@ -129,12 +130,13 @@ pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) 
     }
 }
 
-/// Whether [`forget`] removes what has this name.
+/// Returns whether [`remove_node_files`] removes the file or folder with this name.
 pub fn is_forgotten(name: &str) -> bool {
     FILES.contains(&name) || FOLDERS.contains(&name)
 }
 
-/// Where an operator says that the members of a cluster with data are now: all that `--initial-cluster` can mean there.
+/// Returns the members whose peer address in `--initial-cluster` differs from the membership, with the new address.
+/// Once a cluster has data, the flag has no other effect.
 pub fn moved(
     identity: &Identity,
     start: &Start,
@@ -154,18 +156,21 @@ pub fn moved(
             Some(_) => {}
             None if known.len() == 1 && !was_member(&listed.name) => {
                 return Err(StartError::Refused(format!(
-                    "this node is a cluster of one with data: start it without --initial-cluster, and each new member with --join {}",
+                    "this node is a single-node cluster that already has data, and --initial-cluster cannot add members to it: start it without --initial-cluster, and start each new member with --join {}",
                     own.client
                 )));
             }
-            // The list that the cluster was founded with outlives those whom it names.
-            None => tracing::debug!(name = listed.name, "--initial-cluster names somebody who is no member"),
+            // Operators keep the bootstrap list after some of its members have been removed.
+            None => {
+                tracing::debug!(name = listed.name, "--initial-cluster lists a node that is not a member")
+            }
         }
     }
     Ok(moved)
 }
 
-/// The identity of a founder: ids in the order of names, cluster id from what all founders were told.
+/// Builds the identity of an initial member. Node IDs follow the order of the names. The cluster ID is derived from
+/// the member list and the token, or is random for a single node.
 pub fn found(members: &[Member], token: &str, own: &Member) -> Result<Identity, StartError> {
     let mut members = members.to_vec();
     members.sort_by(|a, b| a.name.cmp(&b.name));
@@ -176,20 +181,20 @@ pub fn found(members: &[Member], token: &str, own: &Member) -> Result<Identity, 
     let twice = members.windows(2).any(|pair| pair[0].name == pair[1].name);
     if twice || members.len() as u64 > FOUNDERS {
         return Err(StartError::Refused(
-            "--initial-cluster names a member twice, or more than 100 members.".into(),
+            "--initial-cluster lists a member twice, or more than 100 members.".into(),
         ));
     }
     let Some(place) = members.iter().position(|member| member.name == own.name) else {
         return Err(StartError::Refused(format!(
-            "--initial-cluster does not name this node ({:?}): set --name to one of its names.",
+            "--initial-cluster does not list this node ({:?}): set --name to one of the listed names.",
             own.name
         )));
     };
     let cluster =
         if alone { world::random::<u128>().max(1) } else { identity::cluster_of(members.iter(), token) };
     if !alone {
-        // The first log entry is made of this, by each founder for itself: it must be the same everywhere. Where each
-        // serves clients is told later (see `members::place`).
+        // Each initial member builds the first log entry from this list, so the list must be identical everywhere.
+        // Client URLs are announced later (see `membership::addresses`).
         for member in &mut members {
             member.client.clear();
         }
@@ -211,7 +216,7 @@ pub fn create_private(data: &Path) -> std::io::Result<()> {
     files::current().create_dir(data)
 }
 
-/// Put a small file into a data directory, whole or not at all, readable to the owner alone.
+/// Writes a small file into a data directory, atomically and durably. Only the owner can read it.
 pub fn put(data: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     let (files, new) = (files::current(), data.join(format!("{name}.new")));
     let file = files.open_as(&new, Open::Empty)?;
@@ -221,7 +226,8 @@ pub fn put(data: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     files.sync_dir(data)
 }
 
-/// Size of a log file where nobody says: the log always has two or three, which shall not be half of a small disk.
+/// Returns the default size of a log segment. The log always has two or three segment files, which must not fill
+/// half of a small disk.
 pub fn segment_bytes(data: &Path) -> u64 {
     const PART: u64 = 32;
     const BLOCK: u64 = 4096;
@@ -229,7 +235,7 @@ pub fn segment_bytes(data: &Path) -> u64 {
     part.clamp(4 << 20, 64 << 20) / BLOCK * BLOCK
 }
 
-/// Open log and state, and check that they are of one piece.
+/// Opens the log and the checkpoint, and checks that they belong together.
 pub fn open(
     data: &Path,
     identity: &Identity,
@@ -240,7 +246,7 @@ pub fn open(
     let whose = wal::Identity { cluster: identity.cluster, node: identity.node };
     let mut options = wal::Options::new(whose);
     options.segment_bytes = u32::try_from(wanted_segment_bytes.unwrap_or_else(|| segment_bytes(data)))
-        .map_err(|_| broken("segments are at most 4 GiB".into()))?;
+        .map_err(|_| broken("the log segment size must be less than 4 GiB".into()))?;
     options.high_water = Some(data.join("HIGH-WATER"));
     let log = data.join("log");
     let (wal, recovered) =
@@ -248,7 +254,7 @@ pub fn open(
     let (disk, store, position) = Disk::open(data, program).map_err(broken)?;
     if position.applied.is_some() && position.cluster != identity.cluster {
         return Err(broken(format!(
-            "the checkpoint in {} belongs to cluster {:032x}, this directory to {:032x}: restore the right one.",
+            "the checkpoint in {} belongs to cluster {:032x}, but the data directory belongs to cluster {:032x}: restore the matching checkpoint.",
             data.display(),
             position.cluster,
             identity.cluster
@@ -256,7 +262,7 @@ pub fn open(
     }
     if recovered.stamp.purged > position.applied {
         return Err(broken(format!(
-            "the log in {} begins after the checkpoint ends: the checkpoint was lost or is older. Remove the member and join with an empty directory.",
+            "the log in {} begins after the checkpoint ends, so the checkpoint is missing or outdated. Remove the member, then start it with an empty data directory and --join.",
             data.display()
         )));
     }

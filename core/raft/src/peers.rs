@@ -1,4 +1,5 @@
-//! This node as its peers meet it: greeting, judging strangers, answering Raft and forwarded requests.
+//! The node's side of the peer transport: validates peers in the handshake, and handles Raft RPCs and forwarded
+//! requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -37,21 +38,21 @@ use crate::types::{LogId, Member, NodeId, SnapshotMeta, Types, Vote};
 use crate::wal::Wal;
 use crate::world;
 
-/// Holds what each peer has acknowledged.
+/// The file that records the log index that each peer has acknowledged.
 const FILE: &str = "PEERS";
-/// Why a node stops that finds another history under the name of its cluster.
-pub const FOUNDED_AGAIN: &str = "the leader does not have what was acknowledged: this cluster was founded once more while this node was away, by members that had lost their data. Keep this directory: see \"Acknowledged writes are missing\" in docs/operations/clustering.md";
-/// Time a forwarded question may take here.
+/// The message with which a node stops when it finds a different history under its own cluster ID.
+pub const FOUNDED_AGAIN: &str = "the leader is missing acknowledged writes: members that had lost their data bootstrapped this cluster again while this node was down. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/clustering.md";
+/// How long this node may take to handle a forwarded query.
 const ANSWER: Duration = Duration::from_secs(10);
 
-/// What this node has seen of its peers and of its leader.
+/// What this node has observed about its peers and its leader.
 pub struct PeersSeen {
     id: NodeId,
     cluster: u128,
     /// As the data directory recorded it before this start.
     epoch: Option<Epoch>,
     pub succession: Succession,
-    /// Another one at each start.
+    /// A random ID of this process, generated at each start.
     process: u64,
     strangers: Strangers,
     wal: Wal,
@@ -64,11 +65,11 @@ pub struct PeersSeen {
     started: Instant,
     /// When the leader was last heard, in milliseconds since `started`; 0 for never.
     heard: AtomicU64,
-    /// Some member of this cluster has talked to us: we are not the stranger here.
+    /// A member of this cluster has been accepted as a peer, so this node is not the misconfigured one.
     met: AtomicBool,
-    /// Whom members of another cluster look for here, and from where.
+    /// The node ID that a member of another cluster last expected at this address, and the IP that it dialed from.
     sought: Mutex<Option<(NodeId, IpAddr)>>,
-    /// Members whose log is known to be of one piece with ours.
+    /// The members whose log is known to have the same origin as this node's.
     ours: RwLock<BTreeSet<NodeId>>,
 }
 
@@ -101,13 +102,13 @@ impl PeersSeen {
         }
     }
 
-    /// A leader spoke to us.
+    /// Records that a leader has contacted this node.
     pub fn heard(&self) {
         let now = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.heard.store(now.max(1), Ordering::Release);
     }
 
-    /// Has a leader spoken to us lately?
+    /// Returns whether a leader has contacted this node recently.
     #[must_use]
     pub fn leader_audible(&self) -> bool {
         self.silence() < self.timing.leader_silence()
@@ -120,7 +121,7 @@ impl PeersSeen {
         }
     }
 
-    /// A peer has acknowledged this committed index.
+    /// Records that a peer has acknowledged this committed index.
     pub fn acknowledged(&self, peer: NodeId, index: u64) {
         let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
         if acknowledged.get(&peer).copied().unwrap_or(0) < index {
@@ -134,17 +135,19 @@ impl PeersSeen {
         self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&peer)
     }
 
-    /// What each peer has acknowledged, for the others: whoever meets it next may be somebody else.
+    /// Returns the index that each peer has acknowledged. It is gossiped, because a peer that lost its disk may
+    /// connect to another member first.
     #[must_use]
     pub fn all_acknowledged(&self) -> Vec<(NodeId, u64)> {
         let acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
         acknowledged.iter().map(|(id, index)| (*id, *index)).collect()
     }
 
-    /// Write down what peers have acknowledged, if it has changed. Durably: disks are restored after power cuts.
+    /// Saves the acknowledged indexes if they have changed. The write is durable, because disks are often restored
+    /// after a power failure.
     ///
     /// # Errors
-    /// As the file system says.
+    /// If the file cannot be written.
     pub fn save(&self) -> std::io::Result<()> {
         if !self.dirty.swap(false, Ordering::AcqRel) {
             return Ok(());
@@ -153,18 +156,18 @@ impl PeersSeen {
         let text =
             acknowledged.iter().fold(String::new(), |text, (id, index)| text + &format!("{id} {index}\n"));
         opening::put(&self.data, FILE, text.as_bytes()).inspect_err(|_| {
-            // Next time, then.
+            // Retry at the next call.
             self.dirty.store(true, Ordering::Release);
         })
     }
 
-    /// See [`Local::sought`].
+    /// Returns the node ID and source IP of the last [`LocalNode::on_foreign_dial`].
     #[must_use]
     pub fn sought_as(&self) -> Option<(NodeId, IpAddr)> {
         *self.sought.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The log of this member goes back to the same beginning as ours, or it is of an older build and cannot say.
+    /// Records that this member's log has the same origin as ours, or that it runs a version too old to report it.
     pub fn accept(&self, member: NodeId) {
         self.ours.write().unwrap_or_else(PoisonError::into_inner).insert(member);
     }
@@ -174,13 +177,17 @@ impl PeersSeen {
         self.ours.read().unwrap_or_else(PoisonError::into_inner).contains(&member)
     }
 
-    /// Nothing that belongs to consensus is taken before.
+    /// Rejects consensus messages until the succession check has passed and the sender has been verified.
     fn check_member(&self, vote: &Vote) -> Result<(), Unavailable> {
         if !self.succession.is_cleared() {
             return Err(unavailable("this node has not checked that its cluster was not replaced"));
         }
         let from = *vote.leader_id.node_id();
-        if self.knows(from) { Ok(()) } else { Err(unavailable(format!("no news of member {from} yet"))) }
+        if self.knows(from) {
+            Ok(())
+        } else {
+            Err(unavailable(format!("this node has not verified member {from} yet")))
+        }
     }
 
     fn epoch(&self, store: &Store) -> Option<Epoch> {
@@ -192,12 +199,12 @@ impl PeersSeen {
         [self.wal.stamp().last, self.shared.read().position].iter().flatten().any(|last| last.index > 0)
     }
 
-    /// If this is an initial member without data: why it stops, given that `member` belongs to a restored cluster.
+    /// Returns why this node must stop if it is an initial member without data and `member` is in a restored cluster.
     pub fn cannot_bootstrap(&self, member: &str) -> Option<String> {
         (self.id <= FOUNDERS && !self.has_data()).then(|| self.strangers.beside_restored(member))
     }
 
-    /// The successor that has answered at the address of member `by`, if it is one.
+    /// Returns the cluster that responded at the address of member `by`, if it is a successor of this cluster.
     fn successor(&self, by: NodeId, reject: &Reject) -> Option<Successor> {
         let Reject::Restored(theirs) = reject else { return None };
         let applied = self.shared.read();
@@ -210,16 +217,17 @@ impl PeersSeen {
         succeeds.then(|| Successor::new(theirs.cluster, theirs.is_declared_for(epoch), member))
     }
 
-    /// The least that a member must have of the log. A founder tells where it is once it has some of it, and the membership
-    /// remembers that.
+    /// Returns the lowest last log index that a member may have. An initial member announces its address only once it
+    /// has received entries, so an announcement in the membership proves that its log was not empty.
     fn least(&self, peer: NodeId) -> u64 {
         let membership = self.shared.read().membership.clone();
         let has_told = |member: &Member| member.since.is_some() || !member.client.is_empty();
         u64::from(peer <= FOUNDERS && membership.membership().get_node(&peer).is_some_and(has_told))
     }
 
-    /// Admitted once (its id says at which log index), and no longer in a membership of that age or newer. Judged by
-    /// what is applied, so committed: a removal that comes to nothing must not stop a node the quorum needs.
+    /// Returns whether a peer has been removed: its ID encodes the log index of its admission, and a membership at
+    /// least that new lacks it. Only the applied, and so committed, membership counts, because a removal that is
+    /// rolled back must not stop a node that the quorum needs.
     pub fn removed(&self, peer: NodeId) -> bool {
         let membership = self.shared.read().membership.clone();
         let Some(LogId { index, .. }) = *membership.log_id() else { return false };
@@ -304,7 +312,7 @@ impl Local for PeersSeen {
         match reject {
             Reject::RolledBack { .. } if self.shared.is_epoch_pending() && self.epoch.is_none() => {
                 self.shared.fail(&format!(
-                    "refused by {}: it has already served with this member, after a restore with the same file and --epoch. If it is left from an earlier attempt, stop it and restore it too, or restore all members with a new --epoch. If only this node lost its disk, run `coracle cluster replace` with its name, and start it with an empty data directory and --join",
+                    "rejected by {}: it has already served with this member, after a restore with the same file and --epoch. If it is left over from an earlier attempt, stop it and restore it too, or restore all members with a new --epoch. If only this node lost its disk, run `coracle cluster replace` with its name, and start it with an empty data directory and --join",
                     self.strangers.name(by)
                 ));
             }
@@ -315,24 +323,24 @@ impl Local for PeersSeen {
                 }
             }
             Reject::Removed | Reject::RolledBack { .. } | Reject::Twin { .. } => {
-                self.shared.fail(&format!("refused by {}: {reject}", self.strangers.name(by)));
+                self.shared.fail(&format!("rejected by {}: {reject}", self.strangers.name(by)));
             }
             Reject::WrongNode { .. } | Reject::NewerProtocol { .. } => {
                 if self.strangers.is_news(by, reject) {
-                    tracing::warn!("refused by {}: {reject}", self.strangers.name(by));
+                    tracing::warn!("rejected by {}: {reject}", self.strangers.name(by));
                 }
             }
         }
     }
 }
 
-/// What peers may ask of a node. Weak, because the node owns the listener.
+/// Handles requests from peers. The reference to the node is weak, because the node owns the listener.
 pub struct Door {
     pub raft: RaftDoor,
     pub node: Weak<Inner>,
 }
 
-/// Raft's own RPCs.
+/// Handles Raft's own RPCs.
 pub struct RaftDoor {
     pub raft: Raft,
     pub seen: Arc<PeersSeen>,
@@ -403,8 +411,8 @@ impl RaftService for RaftDoor {
         let (raft, seen) = (self.raft.clone(), self.seen.clone());
         Box::pin(async move {
             seen.check_member(&vote)?;
-            // A received file knows where it stands; that may be later than what the leader announced, because it
-            // spools its checkpoint only when it sends it. Committed entries match whatever the leader appends next.
+            // Use the position in the received file. It may be later than the announced one, because the leader writes
+            // the file only when it sends it. Committed entries match whatever the leader appends next.
             let meta = snapshot.meta().map_err(unavailable)?;
             let snapshot = openraft::Snapshot { meta, snapshot };
             raft.install_full_snapshot(vote, snapshot).await.map_err(unavailable)
@@ -421,7 +429,7 @@ impl Service for Door {
     }
 
     fn incoming(&self, _meta: &SnapshotMeta, bytes: u64) -> std::io::Result<Incoming> {
-        let node = self.node.upgrade().ok_or_else(|| std::io::Error::other("node is gone"))?;
+        let node = self.node.upgrade().ok_or_else(|| std::io::Error::other("the node has shut down"))?;
         node.disk.incoming(bytes)
     }
 
@@ -456,7 +464,7 @@ impl Service for Door {
                     failed(Failure::NotLeader, reply);
                 }
             }
-            // Each read-index round asks this: no task for it.
+            // Every read-index round sends this query, so it is handled without spawning a task.
             Some(Request::Ask(Ask::Voted)) => {
                 let answer = Answer::Voted(node.voted());
                 reply.send_with(|out| answer.encode(out));

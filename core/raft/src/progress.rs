@@ -1,4 +1,4 @@
-//! Waiting until this node has applied a log index or reached a revision.
+//! Lets requests wait until this node has applied a log index or reached a revision.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,10 +7,10 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// A number that only grows, and those who wait for it to reach theirs.
+/// A monotonically increasing number, and the tasks that wait for it to reach a given value.
 ///
-/// One map instead of a watch channel: a waiter is woken once, when its number is reached, not at every step. Deadlines
-/// are swept by a coarse tick ([`Progress::expire`]), not by a timer each.
+/// Unlike with a watch channel, a waiter is woken once, when its value is reached, and not at every step. Deadlines
+/// are enforced by a coarse periodic sweep ([`Progress::expire`]) instead of one timer per waiter.
 #[derive(Default)]
 pub struct Progress {
     reached: AtomicU64,
@@ -37,7 +37,7 @@ impl Progress {
         self.reached.load(Ordering::Acquire)
     }
 
-    /// The number is now `number`; wakes everybody who waited for it or less. Never moves back.
+    /// Raises the value to `number` and wakes all tasks that wait for it or a lower one. The value never decreases.
     pub fn advance(&self, number: u64) {
         self.reached.fetch_max(number, Ordering::AcqRel);
         let mut waiters = self.waiters.lock().unwrap_or_else(PoisonError::into_inner);
@@ -51,10 +51,10 @@ impl Progress {
         }
     }
 
-    /// Wait for `number`.
+    /// Waits until the value is at least `number`.
     ///
     /// # Errors
-    /// [`Late`] at the first sweep after the deadline.
+    /// [`DeadlineExceeded`] at the first sweep after the deadline.
     pub async fn wait(&self, number: u64, deadline: Instant) -> Result<(), Late> {
         if self.reached() >= number {
             return Ok(());
@@ -62,7 +62,7 @@ impl Progress {
         let (done, woken) = oneshot::channel();
         {
             let mut waiters = self.waiters.lock().unwrap_or_else(PoisonError::into_inner);
-            // Looked at again under the lock: `advance` raises the number before it takes the lock.
+            // Check again under the lock: `advance` raises the number before it takes the lock.
             if self.reached() >= number {
                 return Ok(());
             }
@@ -71,7 +71,7 @@ impl Progress {
         woken.await.map_err(|_| Late)
     }
 
-    /// Give up on those whose deadline has passed, and forget those who no longer listen.
+    /// Fails the waiters whose deadline has passed, and removes those that were cancelled.
     pub fn expire(&self, now: Instant) {
         let mut waiters = self.waiters.lock().unwrap_or_else(PoisonError::into_inner);
         waiters.retain(|_, list| {

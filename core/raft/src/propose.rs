@@ -1,7 +1,7 @@
-//! ③ Propose: into this node's Raft if it leads, otherwise over the peer connection to the leader.
+//! Proposes writes: to the local Raft instance on the leader, and otherwise to the leader over a peer connection.
 //!
-//! Only what certainly had no effect is tried again here. Everything else is the client's decision, with its
-//! idempotency key.
+//! A proposal is retried here only if it certainly had no effect. In all other cases the client decides whether to
+//! retry, using its idempotency key.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,21 +24,21 @@ use crate::took::{Stopwatch, Took};
 use crate::traced::{self, Stage};
 use crate::types::{NodeId, Payload, Respond, WriteResult};
 
-/// Proposals under way in this node's Raft above which new ones are refused, and a little more for those that free
-/// something.
+/// The number of pending proposals at which new ones are rejected. Commands that free resources have a higher limit.
 const PENDING: u64 = 4096;
 const PENDING_DRAIN: u64 = 6144;
 /// Bytes by which new sessions may grow the state on a full disk. Far less than the space reserved for a checkpoint.
 const SESSIONS_ON_FULL_DISK: u64 = 256 << 10;
-/// A node without peers hands over this many as soon as it has them: what a batch costs is an fsync on a thread of its
-/// own, and while that one waits for the disk the next are read. With peers a batch costs all of them.
+/// A node without peers submits a batch as soon as it has this many proposals. Its only cost per batch is an fsync
+/// on another thread, during which the next requests are read. In a cluster, a batch costs every member work.
 const ALONE: usize = 8;
-/// How long to wait for those who have been answered: so many times what their answers took, but no longer than this.
+/// The batcher waits for clients to send their next write for this multiple of the last batch's latency, and for at
+/// most [`MAX_LINGER`].
 const PATIENCE: u32 = 3;
 const PATIENCE_ENDS: Duration = Duration::from_millis(10);
-/// Answers that take longer are not waited for: where they do, batches had better follow each other closely.
+/// The batcher does not wait for a batch that takes longer than this. Slow batches are better pipelined.
 const SLOW: Duration = Duration::from_millis(20);
-/// How long to wait for a leader to show up before looking again.
+/// How long to wait for a leader change before checking again.
 const LEADER_PAUSE: Duration = Duration::from_millis(20);
 
 impl Inner {
@@ -66,10 +66,11 @@ impl Inner {
         }
     }
 
-    /// Ask the leader, wherever it is, until it answers or the deadline passes. For questions that may be repeated.
+    /// Sends a query to the leader, and retries until it responds or the deadline passes. The query must be safe to repeat.
     pub async fn ask_leader(self: &Arc<Self>, ask: Ask, deadline: Instant) -> Result<Answer, Circumstance> {
         let request = Request::Ask(ask.clone());
-        // A change of members takes several steps. Who lost the lead between them says that he does not lead.
+        // A membership change takes several steps, and a leader deposed between them reports `NotLeader`. So once a
+        // change has been sent, its effect is unknown.
         let mut begun = false;
         let given_up = |begun, circumstance| if begun { Circumstance::Lost } else { circumstance };
         loop {
@@ -87,7 +88,7 @@ impl Inner {
             };
             match answer {
                 Answer::Failed(failure) => match failure.into() {
-                    // The time that a session has left is better spent at another node.
+                    // Let the client use the rest of the session's TTL to try another node.
                     Circumstance::NoLeader if matches!(ask, Ask::Renew(_)) && self.contact.is_cut_off() => {
                         return Err(Circumstance::NoLeader);
                     }
@@ -101,7 +102,7 @@ impl Inner {
         }
     }
 
-    /// One question to one peer. What was certainly not asked is `NoLeader`, and may be tried again.
+    /// Sends one request to one peer. A request that was certainly not sent yields `NotLeader`, and may be retried.
     pub async fn ask(
         &self,
         peer: NodeId,
@@ -140,8 +141,8 @@ impl Inner {
         }
     }
 
-    /// Hand a command to this node's Raft. `done` is called exactly once: on the task that applies it, or before this
-    /// returns if it is refused. It is told how long an entry took whose trace is recorded.
+    /// Queues a command for the local Raft instance. `done` is called exactly once: on the task that applies the
+    /// entry, or before this returns if the command is rejected. It gets the entry's timing if its trace is sampled.
     pub fn submit(&self, command: Bytes, done: impl Done) {
         if let Err(circumstance) = self.admit_command(&command) {
             self.failed.fetch_add(1, Ordering::Relaxed);
@@ -160,9 +161,10 @@ impl Inner {
         self.proposals.put((payload, respond));
     }
 
-    /// Hand over what was submitted to Raft, for ever: what comes together is one write of the log.
+    /// Passes queued proposals to Raft in batches, forever. Proposals that arrive together share one log write.
     ///
-    /// A node with peers waits for those whom it has just answered, if they tend to come back at once (ADR 0014).
+    /// A node with peers lingers for the clients that it has just responded to, if they tend to send their next write
+    /// immediately (ADR 0014).
     pub async fn hand_over(&self) {
         let mut returns = Returns::default();
         let mut handed = 0;
@@ -192,7 +194,7 @@ impl Inner {
         }
     }
 
-    /// Proposals of this node's Raft that are not answered yet.
+    /// Returns the number of local proposals that have not completed.
     pub fn pending(&self) -> u64 {
         let answered = self.answered.count();
         self.proposed.load(Ordering::Relaxed).saturating_sub(answered)
@@ -225,7 +227,7 @@ impl Inner {
             && live < before.err().unwrap_or(live) + SESSIONS_ON_FULL_DISK
     }
 
-    /// Does this command only give things back? Looked at only under pressure.
+    /// Returns whether this command only frees resources. Checked only when the node is overloaded or its disk is full.
     fn drains(&self, command: &Bytes) -> bool {
         let Ok(command) = Command::decode(command) else { return false };
         let drains = |operation| match operation {
@@ -243,8 +245,9 @@ impl Inner {
             action => action,
         };
         match action {
-            // Access too: who is to make room must get in, and who takes it must be got out. By a noop a repeated receive
-            // takes its messages over, and a change of members is judged.
+            // Auth changes count too: an operator must be able to gain access to free space, and to revoke the access
+            // of a client that fills it. A repeated receive uses a no-op to take over its messages, and a membership
+            // change uses one to be authorized.
             Action::Noop
             | Action::Expire(_)
             | Action::Compact(_)
@@ -277,10 +280,10 @@ impl Inner {
         Ok(())
     }
 
-    /// Wait a moment for a leader to show up.
+    /// Waits briefly for a leader change.
     ///
     /// # Errors
-    /// [`Circumstance::NoLeader`] if the deadline is over.
+    /// [`Unavailable::NoLeader`] if the deadline has passed.
     pub async fn pause(&self, deadline: Instant) -> Result<(), Circumstance> {
         let now = Instant::now();
         if now >= deadline {
@@ -317,10 +320,10 @@ fn outcome(result: WriteResult) -> Result<Reply, Circumstance> {
     }
 }
 
-/// What goes into the log, and who hears of it.
+/// A log payload and the callback that receives its result.
 pub type Proposal = (Payload, Respond<WriteResult>);
 
-/// How many proposals have been answered, ever.
+/// Counts the proposals that have completed since the node started.
 #[derive(Default)]
 pub struct Answered {
     count: AtomicU64,
@@ -332,7 +335,7 @@ impl Answered {
         self.count.load(Ordering::Acquire)
     }
 
-    /// Wait until it is so many. For one task.
+    /// Waits until `count` proposals have completed. Only one task may wait at a time.
     async fn reach(&self, count: u64) {
         while self.count() < count {
             self.more.notified().await;
@@ -340,7 +343,7 @@ impl Answered {
     }
 }
 
-/// One proposal, answered when this is dropped.
+/// Counts one proposal as completed when it is dropped.
 struct Answering(Arc<Answered>);
 
 impl Drop for Answering {
@@ -350,12 +353,12 @@ impl Drop for Answering {
     }
 }
 
-/// Who is told what became of a proposal.
+/// A callback that receives the result of a proposal.
 pub trait Done: FnOnce(Result<Reply, Circumstance>, Option<Took>) + Send + 'static {}
 
 impl<F: FnOnce(Result<Reply, Circumstance>, Option<Took>) + Send + 'static> Done for F {}
 
-/// A callback that is told [`Circumstance::Lost`] if nobody calls it: Raft has stopped with the proposal inside.
+/// Calls its callback with [`Unavailable::Lost`] if it is dropped unused, as when Raft stops with the proposal pending.
 struct Once<F: Done>(Option<F>);
 
 impl<F: Done> Once<F> {

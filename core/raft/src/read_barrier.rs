@@ -1,7 +1,7 @@
-//! The read barrier: read index, one round for all reads that wait.
+//! The read barrier, which lets all waiting linearizable reads share one read-index round.
 //!
-//! A read that arrives while a round is under way waits for the next one: only a round that *began* after the read
-//! arrived proves anything about it. On a follower the round is one question to the leader.
+//! A read that arrives during a round waits for the next one, because only a round that *began* after the read
+//! arrived is valid for it. On a follower, a round is one query to the leader.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use tokio::sync::oneshot;
 
 use crate::gather::{ALL, Gather};
 
-/// What a round answers: the log index to have applied before reading.
+/// The result of a round: the log index that must be applied before reading.
 pub type Round<E> = Result<u64, E>;
 
-/// Who is told the outcome of a round.
+/// A callback that receives the result of a round.
 type Done<E> = Box<dyn FnOnce(Round<E>) + Send>;
 
-/// Reads waiting for the next round.
+/// The reads that wait for the next round.
 pub struct ReadBarrier<E> {
     waiting: Gather<Done<E>>,
 }
@@ -27,7 +27,7 @@ impl<E: Clone + Send + 'static> ReadBarrier<E> {
         Arc::new(Self { waiting: Gather::default() })
     }
 
-    /// Join the next round. `None` if the node is gone.
+    /// Waits for the next round and returns its result, or `None` if the node has shut down.
     pub async fn join(&self) -> Option<Round<E>> {
         let (done, answer) = oneshot::channel();
         self.enqueue(move |round| {
@@ -36,12 +36,12 @@ impl<E: Clone + Send + 'static> ReadBarrier<E> {
         answer.await.ok()
     }
 
-    /// As [`ReadBarrier::join`], with a callback: run on the task that serves the rounds, so short.
+    /// Like [`ReadBarrier::join`], with a callback. It runs on the task that serves the rounds, so it must be short.
     pub fn enqueue(&self, done: impl FnOnce(Round<E>) + Send + 'static) {
         self.waiting.put(Box::new(done));
     }
 
-    /// Run rounds, one after the other, for ever: `ask` finds out the index for everybody who waited when it began.
+    /// Runs rounds one at a time, forever. The closure obtains the read index for all reads queued before it was called.
     pub async fn serve<F: Future<Output = Round<E>>>(&self, ask: impl Fn() -> F) {
         loop {
             let mut batch = self.waiting.next(ALL).await;
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(first.await.unwrap(), Some(Ok(1)));
         gate.notify_one();
         for read in late {
-            assert_eq!(read.await, Some(Ok(2)), "all five in one round, the one after they came");
+            assert_eq!(read.await, Some(Ok(2)), "all five share the first round after their arrival");
         }
         server.abort();
     }

@@ -1,9 +1,9 @@
-//! A new cluster on the state of an old one: from a snapshot, or from the directory of a member that nobody can follow any
-//! more (ADR 0024).
+//! Restore and disaster recovery: creates a new cluster from the state of an old one. The source is a snapshot, or the
+//! data directory of a member whose cluster has lost its majority (ADR 0024).
 //!
-//! What it is made from stays as it is. The new directory has another cluster id and another key, so that no member of the
-//! old cluster takes it for one of its own, and a new epoch, so that no client does. The directory holds the old state
-//! unchanged; the first leader begins the epoch (ADR 0033).
+//! The source is not modified. The new directory has a new cluster ID and a new key, so that old members do not
+//! accept it as a peer, and a new epoch, so that clients can tell the clusters apart. The directory holds the old
+//! state unchanged; the first leader begins the epoch (ADR 0033).
 
 mod epoch;
 mod site;
@@ -28,15 +28,15 @@ use crate::types::{LeaderId, Member, Membership, StoredMembership, Vote};
 use crate::wal::{self, Wal};
 use crate::{files, opening, world};
 
-/// The cluster that is to be.
+/// Describes the cluster that a restore creates.
 #[derive(Debug, Clone, Default)]
 pub struct Founding {
-    /// Whose the new directory is. `None`: as the source says.
+    /// The member that owns the new directory. `None` takes it from the source.
     pub own: Option<Member>,
-    /// If there are several, each makes its directory out of the same snapshot with the same list, token and epoch.
+    /// The initial members. If there are several, each restores the same snapshot with the same list, token and epoch.
     pub founders: Vec<Member>,
     pub token: String,
-    /// The time of the restore; `None`: now. It is part of the cluster id, and does not decide the revisions.
+    /// The time of the restore, by default now. It is part of the cluster ID, and does not determine the revisions.
     pub epoch: Option<Epoch>,
     pub replacement: Replacement,
 }
@@ -44,12 +44,12 @@ pub struct Founding {
 /// Which members of the old cluster stop when they dial the new one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Replacement {
-    /// None.
+    /// No old member stops.
     Trial,
-    /// Those whose cluster does not serve.
+    /// An old member stops only if its cluster is not serving.
     #[default]
     UnlessServing,
-    /// All.
+    /// All old members stop.
     Declared,
 }
 
@@ -57,10 +57,10 @@ pub enum Replacement {
 pub trait Amendment {
     fn plan(&mut self, store: &Store) -> Vec<Operation>;
 
-    /// Sees the replies of a dry run, in the same order.
+    /// Checks the replies from a dry run of the planned operations, which are in the same order.
     ///
     /// # Errors
-    /// Why the restore has to fail.
+    /// The reason why the restore must fail.
     fn check(&mut self, replies: Vec<Reply>) -> Result<(), String>;
 }
 
@@ -75,28 +75,28 @@ impl Amendment for () {
     }
 }
 
-/// What the new directory begins with.
+/// Describes the state with which a restored directory starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refounded {
     pub name: String,
-    /// How far the old state had come.
+    /// The last revision of the old state.
     pub revision: Revision,
-    /// Term and index of the last log entry that is in it. Of two members the one with the greater pair has more.
+    /// The term and index of the last log entry in the state. Of two members, the one with the greater pair has more data.
     pub term: u64,
     pub index: u64,
     /// Log time of that state.
     pub time: Timestamp,
-    /// Names of the members that the old cluster had.
+    /// The names of the old cluster's members.
     pub former: Vec<String>,
     /// The new cluster begins this epoch, or a later one if it starts later.
     pub epoch: Epoch,
     pub ended: Ended,
 }
 
-/// Make a member of the new cluster in `data`, which must be empty, absent, or left by an attempt that was cut short.
+/// Creates a member of the new cluster in `data`, which must be empty, absent, or left by an interrupted attempt.
 ///
 /// # Errors
-/// Says what is not as it should be. Nothing that was made stays in `data`.
+/// If the source, the options or the directory are unusable. Everything that was written to `data` is removed.
 pub async fn refound(
     source: Source<'_>,
     data: &Path,
@@ -152,7 +152,7 @@ async fn found(
 
     let own = founding.own.unwrap_or(own);
     let mut identity = opening::found(&founding.founders, &founding.token, &own)?;
-    // Founders that begin with different rows, or at different places of the log, are not of one cluster.
+    // Initial members that start from different rows or log positions must get different cluster IDs.
     let seen = [&position.encode()[..], &hash.to_le_bytes(), &arguments].concat();
     identity.origin = xxhash_rust::xxh3::xxh3_128(&seen);
     identity.cluster ^= identity.origin;
@@ -166,7 +166,7 @@ async fn found(
     disk.leave_cluster();
     disk.write(delta, begins, extent).await.map_err(|error| failed(data, &error))?;
     begin_log(data, &identity, term + 1).await?;
-    // Last: without it the directory is none.
+    // Written last, because the identity is what makes the directory valid.
     identity.write(data).map_err(|error| failed(data, &error))?;
 
     let former = position.membership.membership().nodes().map(|(_, member)| member.name.clone()).collect();
@@ -174,7 +174,7 @@ async fn found(
     Ok(Refounded { name: own.name, revision, term, index, time, former, epoch, ended })
 }
 
-/// An empty log in a term above all that were before.
+/// Creates an empty log with a vote in `term`, which is above all terms of the old cluster.
 async fn begin_log(data: &Path, identity: &Identity, term: u64) -> Result<(), StartError> {
     let mut log = open_log(data, identity)?;
     let vote = Vote { leader_id: LeaderId::new(term, identity.node), committed: false };

@@ -1,33 +1,34 @@
-//! ③ Whether those who have been answered come back at once.
+//! Decides whether the proposal batcher should linger for the clients that it has just responded to.
 //!
-//! Clients that ask again as soon as they are answered are worth waiting for: all of them together are one batch, half
-//! the cost of two. Others are not, and nobody can tell them apart; so what came of the last time decides the next.
+//! Waiting pays off for clients that send their next write as soon as they get a response: they all fit in one batch,
+//! at half the cost of two. It does not pay off for other clients. The two kinds cannot be told apart in advance, so
+//! the outcome of each attempt decides when the next is made.
 
-/// The longest a node goes on without another try, in batches.
+/// The maximum number of batches between two attempts to linger.
 const REST: u32 = 4095;
-/// The first batches of a try bring everybody together, and prove nothing.
+/// The first batches of an attempt only bring the clients into step, so their outcome is ignored.
 const GATHERING: u32 = 2;
 
-/// How often waiting was in vain of late.
+/// Tracks how often lingering has failed recently, and backs off exponentially.
 #[derive(Debug, Default)]
 pub struct Returns {
     vain: u32,
-    /// Batches until the next try.
+    /// The number of batches until the next attempt.
     rest: u32,
-    /// Batches of this try.
+    /// The number of batches in the current attempt.
     tried: u32,
 }
 
 impl Returns {
-    /// Should those of the batch that leaves now be waited for?
+    /// Returns whether to wait for the clients of the batch that is being submitted.
     pub fn expected(&mut self) -> bool {
         let tired = self.rest > 0;
         self.rest = self.rest.saturating_sub(1);
         !tired
     }
 
-    /// They have been waited for, and all came in time, and hardly anybody else; or not. If not, the next try is twice as
-    /// many batches away.
+    /// Records the outcome of lingering. `back` means that all clients returned in time and few others arrived.
+    /// Otherwise the number of batches until the next attempt doubles.
     pub fn came(&mut self, back: bool) {
         self.tried = self.tried.saturating_add(1);
         if self.tried <= GATHERING {
@@ -46,7 +47,7 @@ impl Returns {
 mod tests {
     use super::*;
 
-    /// Of so many batches, how many waited.
+    /// Runs this many batches and returns how many of them lingered.
     fn waited(returns: &mut Returns, batches: u32, mut back: impl FnMut() -> bool) -> u32 {
         let mut waits = 0;
         for _ in 0..batches {

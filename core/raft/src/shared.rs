@@ -1,4 +1,4 @@
-//! The state of this node that the log machine, the server and the duties share.
+//! The state of a node that is shared by the state machine, the request path and the background tasks.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,7 +18,7 @@ use crate::types::{LogId, NodeId, StoredMembership};
 use crate::wake::Hub;
 use crate::wal::Histogram;
 
-/// How many hashes of the past a node remembers, and at which revisions it takes them.
+/// How many past state hashes a node keeps. One is sampled every `HASH_EVERY` revisions.
 const HASHES: usize = 64;
 const HASH_EVERY: u64 = 1024;
 
@@ -32,38 +32,38 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// Bytes of the state and its history: what a checkpoint of all would hold.
+    /// Returns the size in bytes of the state and its history, which is what a full checkpoint would hold.
     pub fn bytes(&self) -> u64 {
         self.store.live_bytes() + self.store.history().bytes as u64
     }
 }
 
-/// Shared by the parts of one node.
+/// The applied state, and the progress, leadership and failure information that the parts of a node share.
 pub struct Shared {
     applied: RwLock<Applied>,
     pub looks: Looks,
     pub since: Since,
-    /// Time for which each batch of entries held the state.
+    /// How long each batch of entries held the lock on the state.
     pub apply_micros: Arc<Histogram>,
-    /// Log index applied here.
+    /// The log index that this node has applied.
     pub index: Progress,
-    /// Revision reached here.
+    /// The revision that this node has reached.
     pub revision: Progress,
     pub hub: Arc<Hub>,
-    /// What log entries are stamped with.
+    /// The source of the timestamps of new log entries.
     pub clock: LogClock,
     hashes: Mutex<VecDeque<HashAt>>,
     /// When the newest batch of entries began to be applied.
     applying: Mutex<Instant>,
-    /// The leader this node follows; 0 for none. Mirrored from openraft, whose metrics must not be touched per request.
+    /// The current leader, or 0 for none. Mirrored from openraft, whose metrics must not be read for each request.
     leader: AtomicU64,
     leader_changed: watch::Sender<Option<NodeId>>,
     /// Log index up to which the checkpoint is durable.
     pub checkpointed: AtomicU64,
     pub checkpoints_asked: CheckpointsAsked,
-    /// A replica has reported another hash for the same revision.
+    /// A replica has reported a different state hash for the same revision.
     pub diverged: AtomicBool,
-    /// And no majority is known to have ours.
+    /// Replicas have diverged, and no majority of the voters is known to have this node's state.
     pub doubted: AtomicBool,
     /// Mirrors [`Store::pending_epoch`], for proposals, which do not lock the state.
     is_epoch_pending: AtomicBool,
@@ -103,7 +103,7 @@ impl Shared {
         }
     }
 
-    /// Look at the state. A panic while it was being written has stopped the node before anybody can look again.
+    /// Locks the state for reading. Poisoning is ignored, because a panic during a write has already stopped the node.
     pub fn read(&self) -> RwLockReadGuard<'_, Applied> {
         self.applied.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -142,13 +142,13 @@ impl Shared {
         self.leader_changed.send_if_modified(|known| std::mem::replace(known, leader) != leader);
     }
 
-    /// Changes of the followed leader.
+    /// Subscribes to leader changes.
     #[must_use]
     pub fn leader_changes(&self) -> watch::Receiver<Option<NodeId>> {
         self.leader_changed.subscribe()
     }
 
-    /// Remember the state's hash if this revision is one that nodes compare.
+    /// Saves the state hash if the current revision is one at which nodes compare hashes.
     pub fn sample_hash(&self, store: &Store, before: Revision) {
         let now = store.revision();
         if now != before && now.0.is_multiple_of(HASH_EVERY) {
@@ -160,7 +160,7 @@ impl Shared {
         }
     }
 
-    /// Hashes this node can compare: the remembered ones and the current one.
+    /// Returns the sampled hashes and the current one.
     #[must_use]
     pub fn hashes(&self) -> Vec<HashAt> {
         let current = hash_at(&self.read().store);
@@ -168,7 +168,7 @@ impl Shared {
         hashes.iter().copied().chain([current]).collect()
     }
 
-    /// The node is being stopped on purpose: nothing new is taken.
+    /// Marks the node as shutting down. It accepts no new requests.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
     }
@@ -178,7 +178,7 @@ impl Shared {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// The node stops by itself. The first reason is kept.
+    /// Stops the node because of an error. Only the first reason is kept.
     pub fn fail(&self, reason: &str) {
         let first = self.stopped.send_if_modified(|known| {
             let first = known.is_none();
@@ -197,7 +197,7 @@ impl Shared {
         self.stopped.borrow().clone()
     }
 
-    /// Resolves when the node has stopped by itself.
+    /// Resolves with the reason when the node has stopped because of an error.
     pub async fn failed(&self) -> Arc<str> {
         let mut stopped = self.stopped.subscribe();
         loop {

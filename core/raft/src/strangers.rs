@@ -1,8 +1,8 @@
-//! Nodes of other clusters that answer at the addresses of members.
+//! Handles nodes of other clusters that respond at the addresses of this cluster's members.
 //!
-//! One of them is the trouble of the member whose address it has: who has data of this cluster, or has met another member
-//! of it, goes on and warns. A founder with neither may itself be the one that was told something else, and is when all
-//! others refuse it.
+//! A node that has data of this cluster, or has met another member of it, assumes that the other node is
+//! misconfigured: it logs a warning and continues. An initial member with neither may be the misconfigured one itself,
+//! and stops when all other initial members reject it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,12 +12,13 @@ use crate::identity::Identity;
 use crate::network::{Reject, Seldom};
 use crate::types::{Member, NodeId};
 
+/// Tracks the rejections by nodes of other clusters, and builds the messages that explain them.
 pub struct Strangers {
     own: NodeId,
-    /// As this node was told when its data directory was made.
+    /// The members that were configured when this node's data directory was created.
     members: BTreeMap<NodeId, Member>,
     founder: bool,
-    /// At whose address we were refused and why, and that it was said.
+    /// The rejections that have been logged, by member and kind of reason.
     said: Seldom<(NodeId, Discriminant<Reject>)>,
 }
 
@@ -31,7 +32,7 @@ impl Strangers {
         }
     }
 
-    /// The founders as `--initial-cluster` lists them; empty for a member that joined.
+    /// Returns the initial members in the format of `--initial-cluster`. Empty on a member that joined later.
     pub fn founders(&self) -> String {
         let members = self.members.values().filter(|_| self.founder);
         members.fold(String::new(), |mut list, member| {
@@ -41,7 +42,7 @@ impl Strangers {
         })
     }
 
-    /// A member as people know it.
+    /// Describes a member for messages, with its name and address if they are known.
     pub fn name(&self, id: NodeId) -> String {
         match self.members.get(&id) {
             Some(member) => format!("member {id} ({} at {})", member.name, member.peer),
@@ -49,13 +50,13 @@ impl Strangers {
         }
     }
 
-    /// We were refused at the address of member `by`. True: people should hear of it, which is not each time.
+    /// Records a rejection at the address of member `by`, and returns whether it should be logged. Repeats are throttled.
     pub fn is_news(&self, by: NodeId, reject: &Reject) -> bool {
         self.said.is_news((by, discriminant(reject)))
     }
 
-    /// The same by a member of another cluster, which was told of these founders. Answers why this node has to stop, if
-    /// it has: never one that is `at_home` in its cluster.
+    /// Handles a rejection by a node of another cluster. Returns the reason if this node must stop, which never
+    /// happens if it is `at_home`: it has data or has met another member.
     pub fn foreign(&self, by: NodeId, reject: &Reject, at_home: bool) -> Option<String> {
         let (founders, is_restored) = match reject {
             Reject::ForeignCluster { founders, .. } => (founders.as_deref(), false),
@@ -67,7 +68,7 @@ impl Strangers {
         let is_news = self.is_news(by, reject);
         let has_same_list = founders.is_some_and(|theirs| theirs.is_empty() || theirs == self.founders());
         let differs = match (is_restored, has_same_list) {
-            (true, true) => "it was restored in another attempt, or not from one file with one --epoch and the same options".into(),
+            (true, true) => "it was restored in another attempt, or from a different file, or with a different --epoch or other options".into(),
             (true, false) => "it was created by a restore or recovery".into(),
             (false, _) => self.difference(founders),
         };
@@ -77,14 +78,14 @@ impl Strangers {
                 return Some(self.beside_restored(&self.name(by)));
             }
             return Some(format!(
-                "all other founders belong to another cluster, last refused by {}: {differs}. Correct it and start with an empty data directory. If the others were restored and this node has lost its disk since, {}",
+                "all other initial members belong to another cluster; last rejected by {}: {differs}. Correct the configuration and start with an empty data directory. If the others were restored and this node has lost its disk since, {}",
                 self.name(by),
                 self.how_to_rejoin()
             ));
         }
         if is_news {
             tracing::warn!(
-                "who answers as {} belongs to another cluster, and is left alone: {differs}",
+                "the node at the address of {} belongs to another cluster and is ignored: {differs}",
                 self.name(by)
             );
         }
@@ -106,16 +107,16 @@ impl Strangers {
         )
     }
 
-    /// What they were told and we were not.
+    /// Describes how the other node's bootstrap configuration differs from this node's.
     fn difference(&self, theirs: Option<&str>) -> String {
         let ours = self.founders();
         match theirs {
             None => "--initial-cluster or --cluster-token differ".into(),
             Some("") => "it has joined that cluster".into(),
-            Some(theirs) if theirs == ours => "--cluster-token differs, or only some were restored, or not from one file with one --epoch; --initial-cluster is the same".into(),
+            Some(theirs) if theirs == ours => "--cluster-token differs, or only some members were restored, or they were restored with different files or --epoch values; --initial-cluster is the same".into(),
             Some(theirs) if !theirs.contains(',') => {
                 format!(
-                    "its cluster began with one member ({theirs}), which was started without --initial-cluster or restored by an older version"
+                    "its cluster was bootstrapped with one member ({theirs}), which was started without --initial-cluster or restored by an older version"
                 )
             }
             Some(theirs) => format!("--initial-cluster is {theirs} there and {ours} here"),
@@ -154,7 +155,7 @@ mod tests {
         assert_eq!(strangers.foreign(2, &reject, false), None);
         assert_eq!(strangers.foreign(2, &reject, false), None, "one of two");
         assert!(strangers.is_news(3, &Reject::WrongNode { theirs: 4 }));
-        assert!(!strangers.is_news(3, &Reject::WrongNode { theirs: 4 }), "said already");
+        assert!(!strangers.is_news(3, &Reject::WrongNode { theirs: 4 }), "already logged");
         assert_eq!(strangers.foreign(3, &reject, true), None, "it has data");
         assert!(strangers.foreign(3, &reject, false).unwrap().contains("member 3 (c at h3:1)"));
     }

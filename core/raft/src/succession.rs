@@ -1,7 +1,7 @@
-//! Stopping a cluster that a restore or recovery has replaced (ADR 0033).
+//! Stops a cluster that a restore or recovery has replaced (ADR 0033).
 //!
-//! The successor is passive: it never dials the old members, and only answers those that dial it as one of their own. An old
-//! member that gets this answer, or hears of it from another member, decides:
+//! The successor is passive: it never dials the old members, and only responds when they dial it as a peer. An old
+//! member that gets this response, or learns of it from another member, decides as follows:
 //!
 //! - If the operator declared the replacement, the member stops.
 //! - Otherwise the successor may be a trial. The member stops only if its own cluster does not serve.
@@ -28,14 +28,14 @@ use crate::network::Seldom;
 use crate::node::{Circumstance, StartError};
 use crate::{files, opening, world};
 
-/// No node starts on a directory with this file. It holds the reason.
+/// A node does not start on a directory that has this file. The file contains the reason.
 pub const REPLACED: &str = "REPLACED";
 /// The ids of the undeclared successors that were met while this cluster served, one per line.
 pub const TRIALS: &str = "TRIALS";
 
-/// How long a member may take to answer, when a node starts or stops.
+/// How long a member may take to respond to gossip when a node starts or stops.
 const ROUND: Duration = Duration::from_secs(1);
-/// How long a running cluster has to show that it serves: several elections.
+/// How long a running cluster has to show that it is serving. This allows for several elections.
 const ELECTIONS: Duration = Duration::from_secs(10);
 
 /// A cluster that was created from the data of this one.
@@ -45,7 +45,7 @@ pub struct Successor {
     cluster: ByteArray<16>,
     #[n(1)]
     is_declared: bool,
-    /// The member at whose address it answered, for messages.
+    /// The member at whose address it responded, for use in messages.
     #[n(2)]
     member: String,
 }
@@ -60,7 +60,7 @@ impl Successor {
     }
 }
 
-/// What this node knows of predecessors and successors of its cluster.
+/// What this node knows about the predecessors and successors of its cluster.
 pub struct Succession {
     data: PathBuf,
     /// Whether this node may take part in consensus.
@@ -95,7 +95,7 @@ impl Succession {
         let _ = self.is_cleared.subscribe().wait_for(|is_cleared| *is_cleared).await;
     }
 
-    /// To pass on to the other members.
+    /// Returns the successor under consideration, so that it can be gossiped to the other members.
     pub fn found(&self) -> Option<Successor> {
         self.found.borrow().clone()
     }
@@ -105,7 +105,7 @@ impl Succession {
         self.conflicts.load(Ordering::Relaxed)
     }
 
-    /// This node has dialed a successor, or another member has.
+    /// Records a successor that this node or another member has dialed.
     pub fn met_successor(&self, successor: Successor) {
         self.conflicts.fetch_add(1, Ordering::Relaxed);
         let cluster = successor.cluster();
@@ -120,13 +120,13 @@ impl Succession {
         } else if self.logged.is_news(cluster) {
             tracing::error!(
                 other = format_args!("{cluster:032x}"),
-                "two clusters run on the same data: a cluster restored from a backup of this one answers as {}. This cluster was serving, so it continues. Stop one of the two",
+                "two clusters run on the same data: a cluster restored from a backup of this one responds at the address of {}. This cluster was serving, so it continues. Stop one of the two",
                 successor.member
             );
         }
     }
 
-    /// A member of a cluster that this one replaces has dialed this node.
+    /// Records that a member of a cluster that this one replaces has dialed this node.
     pub fn met_predecessor(&self, cluster: u128, member: u64) {
         self.conflicts.fetch_add(1, Ordering::Relaxed);
         if self.logged.is_news(cluster) {
@@ -142,7 +142,8 @@ impl Succession {
         self.trials.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Never stop for this successor, also after a restart, when it is no longer known that this cluster served.
+    /// Records durably that this node must not stop for this successor. After a restart, it would no longer know that
+    /// this cluster was serving.
     async fn ignore(&self, successor: &Successor) {
         let text = {
             let mut trials = self.trials();
@@ -179,10 +180,10 @@ fn with_advice(cause: &str, data: &Path) -> String {
     )
 }
 
-/// Clear the node for consensus, then decide about each successor that it meets.
+/// Clears the node for consensus, then decides about each successor that it meets.
 pub async fn run(node: Arc<Inner>) {
     let succession = &node.peers_seen.succession;
-    // The address book has only the members of the directory's first day so far.
+    // So far, the transport knows only the members listed in the identity file.
     let membership = node.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
     let Ok(membership) = membership else { return };
     for (id, member) in membership.membership().nodes().filter(|(id, _)| **id != node.id) {
@@ -212,7 +213,8 @@ pub async fn run(node: Arc<Inner>) {
     }
 }
 
-/// Try each member once, or only `until_leader` is reported. True if a member has a leader.
+/// Exchanges gossip with each member once. With `until_leader`, it stops as soon as a member reports a leader. Returns
+/// whether any member has a leader.
 async fn exchange_news(node: &Inner, until_leader: bool) -> bool {
     let request = &Request::Ask(Ask::News(node.news()));
     let deadline = Instant::now() + node.timing.with_round_trips(ROUND, 8);

@@ -1,4 +1,4 @@
-//! ③ ④ ⑤ How long an entry took at the leader, stage by stage. Measured only for entries whose trace is recorded.
+//! Measures how long an entry spends in each stage on the leader. Only entries with a sampled trace are measured.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use crate::shared::Shared;
 use crate::traced::Stage;
 use crate::wal::{Append, WalStats};
 
-/// Nanoseconds of stages that follow each other without a gap.
+/// The durations of an entry's consecutive stages, in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Took {
     #[n(0)]
     line: u64,
-    /// `None`: the others were a majority before the leader's own disk was done, so nobody has waited for that.
+    /// `None` if the followers formed a majority before the leader's own fsync finished, so the entry did not wait for it.
     #[n(1)]
     log: Option<u64>,
     #[n(2)]
@@ -49,7 +49,7 @@ impl Took {
     }
 }
 
-/// Runs from the moment in which an entry is submitted.
+/// Measures one entry from the moment it is submitted.
 pub struct Stopwatch {
     submitted: Instant,
     wal: Arc<WalStats>,
@@ -61,7 +61,7 @@ impl Stopwatch {
         Self { submitted: Instant::now(), wal, shared }
     }
 
-    /// On the task that applies, when it answers the entry. `None` if the log has forgotten when it took it.
+    /// Called on the applying task when the entry completes. Returns `None` if the log no longer has its append time.
     pub fn stop(&self, index: u64) -> Option<Took> {
         Some(Took::new(self.submitted, self.wal.appends.of(index)?, self.shared.applying(), Instant::now()))
     }

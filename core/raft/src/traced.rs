@@ -1,7 +1,7 @@
-//! The trace of the call that a task works for, and where the time of that call goes.
+//! Carries the trace of the request that a task is serving, and records where that request spends its time.
 //!
-//! A protocol runs the work for a traced call within [`scope`]. What is proposed there carries the trace, and who waits there
-//! says for what ([`during`]). Outside of it each of these costs one look at a variable of the thread.
+//! A protocol handler runs a traced request inside [`scope`]. Commands proposed there carry the trace, and code that
+//! waits there names the stage with [`time_stage`]. Outside a scope, each of these costs one thread-local read.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -12,47 +12,47 @@ use tokio::time::Instant;
 
 use crate::took::Took;
 
-/// Stretches of one call that are kept one by one. A long wait has any number of them.
+/// The number of intervals that are kept individually for one request. A long wait can produce any number.
 const STRETCHES: usize = 64;
 
 tokio::task_local! {
     static CURRENT: Option<Arc<Traced>>;
 }
 
-/// What a call spends time on.
+/// A stage in which a request spends time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// An entry, from this node as the leader until its answer.
+    /// From proposing an entry on this node, as the leader, until its result.
     Propose,
-    /// An entry, from this node to the leader and back.
+    /// From forwarding an entry to the leader until its result.
     Forward,
-    /// Of either: until the leader's log takes it.
+    /// Within `Propose` or `Forward`: until the leader's log accepts the entry.
     Line,
-    /// Of either: until it is on the leader's disk.
+    /// Within `Propose` or `Forward`: until the entry is durable on the leader.
     Log,
-    /// Of either: from then until it is committed and its turn to be applied.
+    /// Within `Propose` or `Forward`: from then until the entry is committed and about to be applied.
     Quorum,
-    /// Of either: applying it, with the entries that were committed together.
+    /// Within `Propose` or `Forward`: applying the entry and those that were committed with it.
     Apply,
     /// The round that confirms the leader, for a read or a renewal.
     Confirm,
-    /// Until this node has applied a revision that it was told of.
+    /// Waiting until this node has applied a given revision.
     CatchUp,
-    /// Until a leader is known.
+    /// Waiting until a leader is known.
     NoLeader,
-    /// Until what the caller waits for changes.
+    /// Waiting for the change that the client asked to wait for.
     Wait,
 }
 
 impl Stage {
-    /// Whether it lies within the last [`Stage::Propose`] or [`Stage::Forward`] before it.
+    /// Returns whether this stage is part of the preceding [`TraceStage::Propose`] or [`TraceStage::Forward`].
     #[must_use]
     pub fn is_part(self) -> bool {
         matches!(self, Self::Line | Self::Log | Self::Quorum | Self::Apply)
     }
 }
 
-/// One time in one stage.
+/// One continuous interval that a request spent in a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stretch {
     pub stage: Stage,
@@ -60,14 +60,14 @@ pub struct Stretch {
     pub to: Instant,
 }
 
-/// Where the time of a call went.
+/// The time that a request spent in each stage.
 #[derive(Debug, Default)]
 pub struct Times {
-    /// The first ones, in the order in which they ended; parts follow what they are part of.
+    /// The first intervals, in the order in which they ended, except that substages follow their parent stage.
     pub stretches: Vec<Stretch>,
-    /// How many more there were.
+    /// The number of further intervals that were not kept.
     pub omitted: u64,
-    /// Of all of them, by stage.
+    /// The total time per stage, including omitted intervals.
     pub sums: Vec<(Stage, Duration)>,
 }
 
@@ -85,11 +85,11 @@ impl Times {
     }
 }
 
-/// One call that has a trace.
+/// A request that has a trace.
 #[derive(Debug)]
 pub struct Traced {
     trace: Trace,
-    /// `None` if nobody will ask for them.
+    /// `None` if the stages of this request are not timed.
     times: Option<Mutex<Times>>,
 }
 
@@ -99,7 +99,7 @@ impl Traced {
         Arc::new(Self { trace, times: is_timed.then(Mutex::default) })
     }
 
-    /// What has been measured so far.
+    /// Takes the times that have been measured so far.
     #[must_use]
     pub fn take_times(&self) -> Times {
         let times = self.times.as_ref().map(|times| times.lock().unwrap_or_else(PoisonError::into_inner));
@@ -107,18 +107,18 @@ impl Traced {
     }
 }
 
-/// Do work for a call.
+/// Runs `work` with `call` as the current request.
 pub fn scope<F: Future>(call: Option<Arc<Traced>>, work: F) -> impl Future<Output = F::Output> {
     CURRENT.scope(call, work)
 }
 
-/// The call that is worked for, if it is traced.
+/// Returns the current request, if it is traced.
 #[must_use]
 pub fn current() -> Option<Arc<Traced>> {
     CURRENT.try_with(Option::clone).ok().flatten()
 }
 
-/// A command as it goes into the log for that call.
+/// Encodes a command for the log, and appends the trace of the current request, if any.
 pub(crate) fn entry(command: &Command) -> Bytes {
     let mut entry = command.encode();
     if let Some(call) = current() {
@@ -127,14 +127,14 @@ pub(crate) fn entry(command: &Command) -> Bytes {
     entry.into()
 }
 
-/// The call that is worked for is in this stage until the answer is dropped.
+/// Counts the time until the returned timer is dropped toward this stage of the current request.
 #[must_use]
 pub fn during(stage: Stage) -> Timer {
     let call = current().filter(|call| call.times.is_some());
     Timer(call.map(|call| Box::new(Running { call, stage, from: Instant::now(), took: None })))
 }
 
-/// See [`during`].
+/// Records a stage interval when it is dropped. Created by [`time_stage`].
 pub struct Timer(Option<Box<Running>>);
 
 struct Running {
@@ -145,7 +145,7 @@ struct Running {
 }
 
 impl Timer {
-    /// End it, with what the leader says of the entry.
+    /// Ends the interval, and adds the substages that the leader measured for the entry.
     pub(crate) fn end(mut self, took: Option<Took>) {
         if let Some(running) = &mut self.0 {
             running.took = took;
@@ -161,7 +161,7 @@ impl Drop for Running {
         let Some(took) = self.took else { return };
         let mut at = self.from;
         if self.stage == Stage::Forward {
-            // Clocks of two machines cannot be compared: the way there is taken to be as long as the way back.
+            // The clocks of two machines cannot be compared, so assume that the network delay is symmetric.
             at += (to - self.from).saturating_sub(took.parts().map(|(_, long)| long).sum()) / 2;
         }
         for (stage, long) in took.parts() {

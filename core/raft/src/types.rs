@@ -1,7 +1,7 @@
-//! The types Raft is configured with: one cluster member, one log payload, one responder.
+//! The types with which openraft is configured: the cluster member, the log payload and the responder.
 //!
-//! Everything else in the crate speaks in these aliases, so that an openraft upgrade is felt here first.
-//! Nothing in this file is written to disk or to a peer by openraft's own serialisation: see `codec`.
+//! The rest of the crate uses these aliases, so that an openraft upgrade mainly affects this file. openraft's own
+//! serialization is never used on disk or between peers: see `codec`.
 
 use std::fmt;
 
@@ -13,11 +13,11 @@ use openraft::{OptionalSend, RaftTypeConfig};
 use crate::key::PublicKey;
 use crate::world;
 
-/// Identity of a node. 1–100 for the members a cluster was born with, afterwards the log index of the
-/// entry that admitted the node plus 100. Never reused, not even after removal.
+/// The ID of a node. Initial members have 1 to 100. A later member has 100 plus the log index of the entry that
+/// admitted it. IDs are never reused, even after removal.
 pub type NodeId = u64;
 
-/// Where a member of the cluster can be reached. Part of the membership entries of the log.
+/// The name, addresses and key of a cluster member. Stored in the membership entries of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Default, minicbor::Encode, minicbor::Decode)]
 pub struct Member {
     /// Name chosen by the operator; unique in the cluster.
@@ -29,16 +29,16 @@ pub struct Member {
     /// Base URL that clients use, such as `http://127.0.0.1:7070`.
     #[n(2)]
     pub client: String,
-    /// By which it proves who it is, once it has told.
+    /// The public key with which the member proves its identity, once it has announced one.
     #[n(3)]
     pub key: Option<PublicKey>,
-    /// When it said so: of two places the later one counts.
+    /// When the member announced these addresses. The later of two announcements wins.
     #[n(4)]
     pub since: Option<Timestamp>,
 }
 
 impl Member {
-    /// A member as its operator names it.
+    /// Creates a member from its configured name and addresses, without a key.
     #[must_use]
     pub fn new(name: impl Into<String>, peer: impl Into<String>, client: impl Into<String>) -> Self {
         Self { name: name.into(), peer: peer.into(), client: client.into(), key: None, since: None }
@@ -46,10 +46,10 @@ impl Member {
 }
 
 /// What a client write puts into the log: an encoded [`coracle_store::Command`] and the time the leader
-/// stamped it with. The bytes are opaque to consensus and shared, never copied, on the way to log and peers.
+/// stamped it with. The bytes are opaque to consensus, and are shared, never copied, with the log and the peers.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Payload {
-    /// Wall clock of the leader when it proposed the entry.
+    /// The log time at which the leader proposed the entry.
     pub time: Timestamp,
     /// The encoded command.
     pub command: Bytes,
@@ -94,12 +94,12 @@ impl RaftTypeConfig for Types {
     type ErrorSource = openraft::AnyError;
 }
 
-/// A completion callback: whoever proposed a write says here what to do with its result, so that a forwarded
-/// write can be answered straight into the out-buffer of the peer's connection, without a task or a channel.
+/// A callback that receives the result of a write. It lets a forwarded write put its response directly into the
+/// write buffer of the peer's connection, without a task or a channel.
 pub struct Respond<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> Respond<T> {
-    /// Run `f` with the result, on the task that applies the log: `f` must be short and must not block.
+    /// Wraps `f`, which runs on the task that applies the log, so it must be short and must not block.
     pub fn new(f: impl FnOnce(T) + Send + 'static) -> Self {
         Self(Box::new(f))
     }

@@ -1,4 +1,5 @@
-//! Upkeep of a running node: follow the leader and the membership, sweep late waits.
+//! Housekeeping tasks of a running node: they mirror the leader and the membership from openraft, and expire overdue
+//! waits.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -16,20 +17,20 @@ use crate::leader::{clocks, epoch, incarnation, level, settings};
 use crate::types::NodeId;
 use crate::world;
 
-/// How often waits are looked through for those that are late.
+/// How often waiters are checked for expired deadlines.
 const SWEEP: Duration = Duration::from_millis(20);
 
-/// Run a task that the node cannot do without. If it panics the node has to `stop`: it would look ready, and expire no
-/// session or answer no read any more.
+/// Runs an essential task, and calls `stop` if it panics. Otherwise the node would appear ready while it no longer
+/// expires sessions or serves reads.
 pub async fn vital(task: impl Future<Output = ()>, stop: impl FnOnce(&str)) {
     if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
         let message =
             panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        stop(&format!("a task of the node has panicked: {}", message.unwrap_or("see the log")));
+        stop(&format!("a background task panicked: {}", message.unwrap_or("see the log")));
     }
 }
 
-/// Keep the atomics and the address book up to what openraft knows.
+/// Keeps the cached leader and the transport's peer list in sync with openraft, and runs a new leader's first steps.
 pub async fn mirror(node: Arc<Inner>) {
     let mut metrics = node.raft.server_metrics();
     let (mut known, mut addressed) = (None, BTreeSet::new());
@@ -73,7 +74,7 @@ pub async fn mirror(node: Arc<Inner>) {
     }
 }
 
-/// Give up on late waits; remember what peers have acknowledged; notice that consensus has died.
+/// Expires overdue waits, records what peers have acknowledged, and detects a lost majority or a stopped Raft instance.
 pub async fn sweep(node: Arc<Inner>) {
     let mut tick = tokio::time::interval(SWEEP);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -85,9 +86,9 @@ pub async fn sweep(node: Arc<Inner>) {
         node.shared.index.expire(now);
         node.shared.revision.expire(now);
         let metrics = node.raft.metrics().borrow_watched().clone();
-        // At once: a peer may be killed, rolled back and here again before a second has passed.
+        // On every tick, because a peer may be killed, rolled back and restarted within a second.
         let committed = metrics.local_committed.map_or(0, |id| id.index);
-        // Its own disk is one of them: the others are told, and know what this node had when it led.
+        // This includes the leader itself, so the others learn through gossip what it had stored while it led.
         for (id, log) in metrics.replication.iter().flatten() {
             node.peers_seen.acknowledged(*id, log.as_ref().map_or(0, |log| log.index).min(committed));
         }
@@ -114,12 +115,12 @@ pub async fn sweep(node: Arc<Inner>) {
         {
             node.shared.fail(&format!("consensus has stopped: {error}"));
         }
-        // A disk may take its time, and everybody's requests are on this thread.
+        // Save on another thread: the disk may be slow, and this thread serves all requests.
         if saving.as_ref().is_none_or(world::Task::is_finished) {
             let seen = node.peers_seen.clone();
             saving = Some(world::spawn_blocking(move || {
                 if let Err(error) = seen.save() {
-                    tracing::warn!(%error, "cannot write down what peers have acknowledged");
+                    tracing::warn!(%error, "cannot save the log indexes that peers have acknowledged");
                 }
             }));
         }
@@ -135,6 +136,6 @@ mod tests {
         let mut reasons = Vec::new();
         vital(async {}, |reason| reasons.push(reason.to_owned())).await;
         vital(async { panic!("broken") }, |reason| reasons.push(reason.to_owned())).await;
-        assert_eq!(reasons, ["a task of the node has panicked: broken"]);
+        assert_eq!(reasons, ["a background task panicked: broken"]);
     }
 }

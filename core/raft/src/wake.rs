@@ -1,7 +1,7 @@
-//! ⑥ Wake: from an applied change to the tasks that wait for it.
+//! Wakes the tasks that wait for a change, such as watches and lock waiters, once that change is applied.
 //!
-//! A watcher holds no queue: it is told the first revision that concerns it and reads the history from there at its
-//! own pace, so that ten thousand idle watchers cost a few hundred bytes each and a slow one costs nobody anything.
+//! A watcher has no queue. It is notified of the first revision that affects it, and reads the history from there at
+//! its own pace. So ten thousand idle watchers cost a few hundred bytes each, and a slow one delays no other.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,14 +13,14 @@ use futures::task::AtomicWaker;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
-/// Everybody who waits for changes on this node.
+/// The registry of all tasks that wait for changes on this node.
 #[derive(Default)]
 pub struct Hub {
     registered: AtomicU64,
-    /// See [`Watch::unsure_up_to`].
+    /// See [`Watch::imprecise_up_to`].
     unsure: AtomicU64,
     inner: Mutex<Inner>,
-    /// Told when somebody may do less than before.
+    /// Notified when a change may have removed a permission.
     access: Arc<Notify>,
 }
 
@@ -30,7 +30,7 @@ struct Inner {
     slots: BTreeMap<WatcherId, Arc<Slot>>,
 }
 
-/// One watcher's mailbox: the first revision it has not been told of, 0 for none.
+/// The notification state of one watcher: the first matching revision that it has not consumed, or 0 for none.
 #[derive(Default)]
 struct Slot {
     first: AtomicU64,
@@ -53,7 +53,7 @@ impl crate::Node {
 }
 
 impl Hub {
-    /// Register an interest.
+    /// Registers a watch on the selected keys.
     #[must_use]
     pub fn watch(self: &Arc<Self>, selection: Selection) -> Watch {
         let slot = Arc::new(Slot::default());
@@ -64,7 +64,7 @@ impl Hub {
         Watch { hub: self.clone(), id, slot }
     }
 
-    /// Tell everybody whom these changes concern. In revision order, after the state shows them.
+    /// Notifies the watchers that these changes affect. Call it in revision order, after the changes are visible.
     pub fn publish<'a>(&self, changes: impl Iterator<Item = &'a Arc<Change>> + Clone) {
         if changes.clone().flat_map(|change| &change.events).any(access::may_take_away) {
             self.access.notify_waiters();
@@ -82,7 +82,7 @@ impl Hub {
         }
     }
 
-    /// Tell who watches one of these leases, which are in no change, of the revision that there is.
+    /// Notifies the watchers of these etcd leases with the current revision. Lease updates are not recorded as changes.
     pub fn publish_leases(&self, leases: &[SessionId], revision: Revision) {
         if leases.is_empty() {
             return;
@@ -97,7 +97,7 @@ impl Hub {
         }
     }
 
-    /// The state was replaced as a whole (a snapshot was installed): wake everybody.
+    /// Wakes all watchers. Used when the whole state was replaced, as by a snapshot.
     pub fn publish_all(&self, revision: Revision) {
         self.access.notify_waiters();
         self.unsure.fetch_max(revision.0, Ordering::AcqRel);
@@ -120,13 +120,13 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// The first revision since the last call (or registration) that touched the selection; waits for one if there
+    /// Returns the first revision since the last call (or registration) that touched the selection, and waits if there
     /// is none. Later ones are not queued: read [`coracle_store::Store::changes_after`] from there. Cancel-safe.
     pub async fn changed(&mut self) -> Revision {
         std::future::poll_fn(|context| self.poll_changed(context)).await
     }
 
-    /// The same for who waits on several.
+    /// The polling form of [`Self::changed`], for a task that waits on several watches.
     pub fn poll_changed(&self, context: &mut Context<'_>) -> Poll<Revision> {
         if let Some(revision) = self.take() {
             return Poll::Ready(revision);
@@ -135,7 +135,8 @@ impl Watch {
         self.take().map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Changes up to this revision may have touched the selection though a later one is told as the first.
+    /// Returns the revision up to which changes may have touched the selection even if a later revision was reported
+    /// as the first.
     #[must_use]
     pub fn unsure_up_to(&self) -> Revision {
         Revision(self.hub.unsure.load(Ordering::Acquire))

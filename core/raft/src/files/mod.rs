@@ -1,8 +1,8 @@
-//! The file system as a node sees it: positioned reads and writes, explicit durability, nothing else.
+//! The file system abstraction of a node. It offers only positioned reads and writes and explicit durability.
 //!
-//! Two implementations: [`Native`] (the operating system) and [`sim::SimDisk`] (a disk in memory that forgets
-//! what was not synced, tears writes, runs full and fails on demand). Every call blocks: keep them off the
-//! asynchronous runtime. What is created is for its owner alone.
+//! There are two implementations: [`NativeFileSystem`], and [`sim::SimDisk`], an in-memory disk that can lose unsynced
+//! data, tear writes, fill up and fail on demand. Every call blocks, so keep them off the async runtime. New files and
+//! directories are accessible only to their owner.
 
 mod native;
 pub mod sim;
@@ -15,66 +15,67 @@ use std::sync::Arc;
 
 pub use native::Native;
 
-/// The file system of the machine that the caller runs on.
+/// Returns the file system of the calling process, which may be a simulated one.
 #[must_use]
 pub fn current() -> Arc<dyn Files> {
     crate::world::simulated().map_or_else(native, |process| process.files())
 }
 
-/// How a file is opened. All but the first are for reading and writing.
+/// How a file is opened. All modes but `Read` allow reading and writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Open {
-    /// It must be there, and is only read.
+    /// Opens an existing file, read-only.
     Read,
-    /// It must be there.
+    /// Opens an existing file.
     Write,
-    /// It must not be there.
+    /// Creates a file, and fails if it exists.
     New,
-    /// It is created, or left as it is.
+    /// Creates a file, or opens it unchanged if it exists.
     Either,
-    /// It is created, or emptied.
+    /// Creates a file, or truncates it if it exists.
     Empty,
 }
 
-/// Bytes of a disk.
+/// The total and free space of a disk, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
     pub size: u64,
     pub free: u64,
 }
 
-/// Directories and the names in them. Errors are those of the operating system. A name is durable only after [`Files::sync_dir`] on its directory.
+/// Operations on directories and their entries. Errors are those of the operating system. A directory entry is durable
+/// only after [`FileSystem::sync_dir`] on its directory.
 #[expect(clippy::missing_errors_doc, reason = "each call fails as the system call of its name does")]
 pub trait Files: Debug + Send + Sync + 'static {
-    /// Create a directory and its parents, durably; no error if it is there already.
+    /// Creates a directory and its parents, durably. Succeeds if it already exists.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Names in a directory, sorted. `NotFound` if there is no such directory.
+    /// Returns the sorted names in a directory. Fails with `NotFound` if there is no such directory.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
-    /// Open or create a file.
+    /// Opens or creates a file.
     fn open_as(&self, path: &Path, how: Open) -> io::Result<Box<dyn File>>;
-    /// Make a second file with the same contents, not synced.
+    /// Copies a file. The copy is not synced.
     fn copy_file(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Give a file another name, replacing whatever had it.
+    /// Renames a file, replacing any file with the new name.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Remove a name. Open handles stay readable.
+    /// Unlinks a file. Open handles stay readable.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Remove a directory with all that is in it.
+    /// Removes a directory and its contents.
     fn remove_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Make creations, renames and removals in `dir` durable.
+    /// Makes creations, renames and removals in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Take the exclusive lock of `path`, creating it if need be; it lasts until the answer is dropped or the
-    /// process ends. `WouldBlock` if another holder has it.
+    /// Takes an exclusive lock on `path`, creating the file if necessary. The lock lasts until the returned guard is
+    /// dropped or the process ends. Fails with `WouldBlock` if it is already held.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
-    /// Bytes of the disk that a file takes; it may be longer.
+    /// Returns the disk space that a file occupies, in bytes. A sparse file may be longer.
     fn taken(&self, path: &Path) -> io::Result<u64>;
-    /// The disk that a directory is on. Some file systems do not say.
+    /// Returns the space of the disk that holds `dir`, or `None` if the file system does not report it.
     fn space(&self, dir: &Path) -> Option<Space>;
 
-    /// Open an existing file for reading and writing.
+    /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.open_as(path, Open::Write)
     }
-    /// Create or empty a file that will be written over.
+    /// Creates or truncates a file that will be overwritten in place.
     fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.open_as(path, Open::Empty).inspect(|file| file.keep_in_place())
     }
@@ -83,44 +84,44 @@ pub trait Files: Debug + Send + Sync + 'static {
 /// An open file. Offsets and lengths are bytes.
 #[expect(
     clippy::len_without_is_empty,
-    reason = "the length is an IO call that may fail; emptiness is never asked"
+    reason = "the length is an IO call that may fail, and no caller needs `is_empty`"
 )]
 #[expect(clippy::missing_errors_doc, reason = "each call fails as the system call of its name does")]
 pub trait File: Debug + Send + Sync + 'static {
-    /// Current length.
+    /// Returns the current length.
     fn len(&self) -> io::Result<u64>;
-    /// Read up to `into.len()` bytes at `offset`; fewer only at the end of the file.
+    /// Reads up to `into.len()` bytes at `offset`. Reads fewer only at the end of the file.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// Write all of `parts`, one after the other, starting at `offset`. After an error any part of them may
+    /// Writes all of `parts`, one after the other, starting at `offset`. After an error any part of them may
     /// have been written.
     fn write_at(&self, parts: &[&[u8]], offset: u64) -> io::Result<()>;
-    /// Reserve space up to `length` bytes and make the file that long, reading as zeros. An error of kind
-    /// `StorageFull` or `QuotaExceeded` says that there is no room.
+    /// Reserves space up to `length` bytes and extends the file to that length with zeros. Fails with `StorageFull`
+    /// or `QuotaExceeded` if there is no space.
     fn allocate(&self, length: u64) -> io::Result<()>;
-    /// Ask, while the file is empty, that it [be in place](File::is_in_place).
+    /// Requests that the file be [overwritten in place](File::is_in_place). Must be called while it is empty.
     fn keep_in_place(&self) {}
-    /// Whether writing over what is there needs no room. Some file systems put it somewhere else.
+    /// Returns whether overwriting needs no additional space. On a copy-on-write file system it does.
     fn is_in_place(&self) -> bool {
         true
     }
-    /// Make contents and length durable. After an error nothing is known about what was written since the last
-    /// success: never try again, stop (the lesson of `PostgreSQL`'s fsync failures, 2018).
+    /// Makes the contents and length durable. After an error, the state of everything written since the last
+    /// successful sync is unknown, so stop and never retry (see `PostgreSQL`'s fsync failures of 2018).
     fn sync(&self) -> io::Result<()>;
     /// As [`File::sync`], with permissions and times too.
     fn sync_all(&self) -> io::Result<()> {
         self.sync()
     }
-    /// Hand the file over to redb.
+    /// Converts the file into a storage backend for redb.
     fn into_database(self: Box<Self>) -> io::Result<Box<dyn redb::StorageBackend>>;
 }
 
-/// Whether an error says that the disk (or the quota) is full, a circumstance that may pass.
+/// Returns whether an error means that the disk or the disk quota is full, which may be temporary.
 #[must_use]
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// A file that is read from its start to its end.
+/// Reads a file sequentially from its start.
 #[derive(Debug)]
 pub(crate) struct Reading {
     file: Box<dyn File>,
@@ -139,19 +140,19 @@ impl Read for Reading {
     }
 }
 
-/// All that is in a file.
+/// Reads a whole file.
 pub(crate) fn read(files: &dyn Files, path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     Reading::open(files, path)?.read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
-/// All that is in a file of text.
+/// Reads a whole file as UTF-8 text.
 pub(crate) fn read_text(files: &dyn Files, path: &Path) -> io::Result<String> {
     io::read_to_string(Reading::open(files, path)?)
 }
 
-/// The file system of the operating system, ready to be shared.
+/// Returns a shared handle to the operating system's file system.
 #[must_use]
 pub fn native() -> Arc<dyn Files> {
     Arc::new(Native)

@@ -10,11 +10,11 @@ use rustix::fs::FlockOperation;
 
 use super::{File, Files, Open, Space};
 
-/// Vectored writes are handed over in groups of at most this many parts (the limit of Linux is 1024).
+/// The most slices passed to one vectored write, which is the limit on Linux.
 const PARTS: usize = 1024;
 const PRIVATE: u32 = 0o600;
 
-/// Real files.
+/// The real file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Native;
 
@@ -25,7 +25,7 @@ impl Files for Native {
         for parent in to_sync.iter().filter_map(|dir| dir.parent()) {
             let here = parent.as_os_str().is_empty();
             match self.sync_dir(if here { Path::new(".") } else { parent }) {
-                // A directory may let somebody write who may not read it, and so cannot sync it.
+                // A directory can be writable without being readable, and then it cannot be synced.
                 Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {}
                 synced => synced?,
             }
@@ -147,11 +147,11 @@ impl File for NativeFile {
 
     fn allocate(&self, length: u64) -> io::Result<()> {
         #[cfg(target_os = "linux")]
-        // No bytes are an invalid range.
+        // `fallocate` rejects a length of zero.
         if length > 0 {
             use rustix::io::Errno;
             match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, length) {
-                // A file system that cannot reserve: lack of room then shows when writing.
+                // This file system cannot reserve space, so a full disk is detected only on write.
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
                 other => return other.map_err(Into::into),
             }
@@ -162,15 +162,15 @@ impl File for NativeFile {
         Ok(())
     }
 
-    /// Btrfs puts what is written over somewhere else, which takes room and time. It does not for a file that was told so while
-    /// it was empty; its own checksums go with that, ours do not. Other file systems know nothing of it.
+    /// Btrfs is copy-on-write, so overwriting takes space and time. The NOCOW flag, set on an empty file, disables
+    /// that. It also disables Btrfs's checksums, but Coracle has its own. Other file systems are not affected.
     fn keep_in_place(&self) {
         #[cfg(target_os = "linux")]
         if is_btrfs(&self.0)
             && let Err(error) = rustix::fs::ioctl_getflags(&self.0)
                 .and_then(|flags| rustix::fs::ioctl_setflags(&self.0, flags | rustix::fs::IFlags::NOCOW))
         {
-            tracing::debug!(%error, "a file will take new room for what is written over");
+            tracing::debug!(%error, "cannot disable copy-on-write for a file, so overwriting it will need additional space");
         }
     }
 

@@ -1,8 +1,9 @@
-//! Members that lag, and the log that is kept for them.
+//! Retains the log entries that lagging members still need.
 //!
-//! The log goes on while a snapshot is on its way. Without what came after it the next one would have to follow, and so on
-//! for as long as clients write. So the leader forgets nothing that a member lacks: one that needs a snapshot lacks all
-//! there is. It ends when the member has caught up, is silent, or the log takes as much of the disk as is left free.
+//! The log keeps growing while a snapshot is being sent. If the entries after the snapshot were purged, the member
+//! would need another snapshot, and so on for as long as clients write. So the leader purges nothing that a member
+//! lacks, and a member that needs a snapshot lacks the whole log. This lasts until the member has caught up or is
+//! silent, or until the log is as large as the free disk space.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,22 +13,23 @@ use tokio::time::Instant;
 use crate::inner::Inner;
 use crate::types::NodeId;
 
-/// Whoever has said nothing for so long is gone. One that installs a snapshot says so each second, and nothing else.
+/// A member that is silent for this long is considered down. One that installs a snapshot sends a keep-alive every second.
 const SILENT: Duration = Duration::from_secs(15);
 
+/// Decides how far the log may be purged without leaving a live member behind.
 #[derive(Default)]
 pub struct Behind {
-    /// Frames that have come from each member, and when that was last another number.
+    /// For each member, the number of frames received from it and when that number last changed.
     heard: BTreeMap<NodeId, (u64, Instant)>,
-    /// For whom there is no room, as has been said.
+    /// The member for which the lack of disk space has already been logged.
     given_up: Option<NodeId>,
 }
 
 impl Behind {
-    /// How much of the log up to `upto` may go, if there is so much `room` on the disk.
+    /// Returns the index, at most `upto`, up to which the log may be purged. `room` is the free disk space in bytes.
     pub fn purgeable(&mut self, node: &Inner, upto: u64, room: u64) -> u64 {
         self.listen(node);
-        // Only who leads knows how far the others are.
+        // Only the leader knows the progress of the other members.
         let members = if node.leads() { node.members() } else { Vec::new() };
         let there = |id| self.heard.get(&id).is_some_and(|(_, at)| at.elapsed() < SILENT);
         let behind = members.iter().filter(|member| member.matched < Some(upto) && there(member.id));
@@ -44,8 +46,8 @@ impl Behind {
                 member = last.member.name,
                 log,
                 room,
-                "no room to keep the log until a member has caught up, which may need one snapshot after another: write \
-                 less for a while, or give this node a larger disk"
+                "not enough disk space to retain the log for a lagging member, which may then need repeated snapshots: \
+                 reduce the write rate for a while, or give this node a larger disk"
             );
         }
         upto

@@ -1,6 +1,6 @@
-//! Checkpoints: when to write one, and how much log to keep behind it.
+//! Decides when to write a checkpoint and how much log to retain behind it. This task runs on every node.
 //!
-//! Who leads also keeps what [members that lag](super::behind) need.
+//! The leader also retains the entries that [lagging members](super::log_retention) need.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,24 +18,24 @@ use crate::types::{NodeId, Types};
 use crate::wal::Histogram;
 
 const TICK: Duration = Duration::from_millis(100);
-/// How long to wait before a checkpoint is tried again on a full disk.
+/// How long to wait before retrying a checkpoint on a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
-/// Time for openraft to note a checkpoint as a snapshot.
+/// How long to wait for openraft to register a checkpoint as a snapshot.
 const SNAPSHOT: Duration = Duration::from_secs(1);
-/// Log kept on a full disk, in bytes: who lags by more gets a snapshot.
+/// The bytes of log that are retained on a full disk. A member that lags by more receives a snapshot.
 const FULL_KEEP: u64 = 1 << 20;
 
-/// Counters of checkpoints since the start.
+/// Checkpoint counters since the node started.
 #[derive(Debug, Default)]
 pub struct CheckpointFigures {
     pub written: AtomicU64,
-    /// Times from taking the delta to being durable.
+    /// The time from taking the delta until it is durable, in microseconds.
     pub micros: Histogram,
     whole_at: Mutex<Option<Instant>>,
 }
 
 impl CheckpointFigures {
-    /// The last moment of which the durable checkpoint is known to have every change.
+    /// Returns the last moment at which the durable checkpoint is known to have had every change.
     pub(crate) fn whole_at(&self) -> Option<Instant> {
         *self.whole_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -45,12 +45,12 @@ impl CheckpointFigures {
     }
 }
 
-/// Those who wait for a checkpoint out of turn. Only this duty takes deltas, so they are written in their order.
+/// Requests for an immediate checkpoint. Only the checkpoint task takes deltas, so they are written in order.
 #[derive(Default)]
 pub struct CheckpointsAsked(Mutex<Vec<oneshot::Sender<bool>>>);
 
 impl CheckpointsAsked {
-    /// True when all that is applied now is durable; false if there is no room for it.
+    /// Requests a checkpoint. Yields `true` once everything applied so far is durable, or `false` if the disk is full.
     pub fn ask(&self) -> oneshot::Receiver<bool> {
         let (done, written) = oneshot::channel();
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(done);
@@ -80,7 +80,7 @@ pub async fn run(node: Arc<Inner>) {
             let (voters, rank) = rank(node.id, applied.membership.voter_ids());
             Log { unsaved: applied.unsaved, entries: index.saturating_sub(saved), index, voters, rank }
         };
-        // Without room each moment counts: what is deleted frees something when it is written, and the log behind it.
+        // When space is low, checkpoint often: deleted data and the log free their space only after a checkpoint.
         let full = node.is_full() || node.disk.is_tight();
         let interval = if full { node.checkpoint_interval.min(FULL_RETRY) } else { node.checkpoint_interval };
         let (waits, over) = (unwritten || log.unsaved > 0, last.elapsed() >= interval);
@@ -112,32 +112,32 @@ pub async fn run(node: Arc<Inner>) {
     }
 }
 
-/// The log behind the last checkpoint, as far as it is applied, and whose turn it is.
+/// The applied entries since the last checkpoint, and this node's position in the checkpoint rotation.
 #[derive(Clone, Copy)]
 struct Log {
-    /// Its bytes and its entries.
+    /// The size of those entries in bytes. `entries` is their number.
     unsaved: u64,
     entries: u64,
-    /// Index of its last entry.
+    /// The index of the last applied entry.
     index: u64,
     voters: u64,
-    /// Place of this node among the voters. Whoever does not vote has none.
+    /// This node's position among the voters, or `None` for a learner.
     rank: Option<u64>,
 }
 
 impl Log {
-    /// Whether it is time for a checkpoint of about so many bytes.
+    /// Returns whether a checkpoint is due, given a target of about `bytes` bytes of log per checkpoint.
     ///
-    /// All nodes apply the same log, so they would all write at the same moment, and a put waits for a majority. So they
-    /// take turns by what they have in common, the index: of every 2ᵏ entries, about as many as make a checkpoint, each
-    /// voter has its part.
+    /// All nodes apply the same log, so they would all checkpoint at once and slow down the majority that writes wait
+    /// for. They therefore take turns based on the log index: a cycle is 2ᵏ entries, about one checkpoint's worth, and
+    /// each voter has its own part of the cycle.
     fn due(&self, bytes: u64) -> bool {
         let Some(rank) = self.rank.filter(|_| self.voters > 1) else { return self.unsaved >= bytes };
         if self.unsaved < bytes / 2 {
             return false;
         }
-        // Two thirds to four thirds of the bytes. Shorter cycles end where longer ones do: nodes that count
-        // differently (one restarted, and has other entries behind it) still mostly keep apart.
+        // A cycle covers two thirds to four thirds of `bytes`. Shorter cycles end where longer ones do, so nodes that
+        // compute different lengths (as after a restart) still mostly avoid each other.
         let entries = u128::from(self.entries) * u128::from(bytes) / u128::from(self.unsaved.max(1));
         let cycle = (entries * 4 / 3).max(1).ilog2();
         let turn = ((u128::from(self.index) % (1 << cycle)) * u128::from(self.voters)) >> cycle;
@@ -145,7 +145,7 @@ impl Log {
     }
 }
 
-/// How many voters there are, and the place of this one among them.
+/// Returns the number of voters, and the position of `id` among them.
 fn rank(id: NodeId, voters: impl Iterator<Item = NodeId>) -> (u64, Option<u64>) {
     let (mut count, mut before, mut found) = (0, 0, false);
     for voter in voters {
@@ -156,10 +156,10 @@ fn rank(id: NodeId, voters: impl Iterator<Item = NodeId>) -> (u64, Option<u64>) 
     (count, found.then_some(before))
 }
 
-/// Write one checkpoint now.
+/// Writes one checkpoint now.
 ///
 /// # Errors
-/// As the checkpoint thread says; unless the error [passes](checkpoint::Error::passes), nothing later may be written.
+/// If the write fails. Unless the error is [transient](checkpoint::Error::is_transient), nothing more may be written.
 pub async fn write(node: &Inner) -> Result<(), checkpoint::Error> {
     let started = Instant::now();
     let log = node.wal.log_bytes_after(node.shared.checkpointed.load(Ordering::Acquire));
@@ -175,7 +175,7 @@ pub async fn write(node: &Inner) -> Result<(), checkpoint::Error> {
     };
     let reached = match node.disk.write(delta, position, extent).await {
         Ok(reached) => reached,
-        // A snapshot was installed meanwhile: it holds all of this and more.
+        // A snapshot was installed in the meantime, and it includes all of these changes.
         Err(checkpoint::Error::Backwards { durable, .. }) => durable,
         Err(error) => return Err(error),
     };
@@ -186,12 +186,13 @@ pub async fn write(node: &Inner) -> Result<(), checkpoint::Error> {
     Ok(())
 }
 
-/// Let openraft know of the checkpoint and forget the log that nobody should need any more; on a full disk, nearly all.
+/// Registers the checkpoint with openraft, and purges the log beyond the retention limits. On a full disk it purges
+/// nearly all of it.
 async fn purge(node: &Inner, full: bool, behind: &mut Behind) {
     let stamp = node.wal.stamp();
     let (first, last) = (stamp.purged.map_or(0, |id| id.index), stamp.last.map_or(0, |id| id.index));
     let (entries, bytes) = (last.saturating_sub(first), node.wal.log_bytes());
-    // Not at every checkpoint: a purge frees whole segments, so it waits until there is something to free.
+    // Do not purge at every checkpoint: a purge frees only whole segments.
     node.wal.give_back(full);
     let keep_bytes = if full { node.keep_bytes.min(FULL_KEEP) } else { node.keep_bytes };
     if !full && bytes < 2 * keep_bytes && entries < 2 * node.keep_entries {
@@ -203,7 +204,7 @@ async fn purge(node: &Inner, full: bool, behind: &mut Behind) {
     let upto = if Flaw::PurgePastCheckpoint.is_on() { node.status().applied } else { upto };
     let upto = behind.purgeable(node, upto, if full { 0 } else { node.disk.room() });
     if upto > first && node.raft.trigger().snapshot().await.is_ok() {
-        // It purges nothing that is not in a snapshot it knows of.
+        // openraft purges only entries that are covered by a snapshot that it knows of.
         let knows = |metrics: &RaftMetrics<Types>| metrics.snapshot.is_some_and(|id| id.index >= upto);
         let _ = node.raft.wait(Some(SNAPSHOT)).metrics(knows, "the checkpoint as a snapshot").await;
         let _ = node.raft.trigger().purge_log(upto).await;
@@ -216,11 +217,11 @@ mod tests {
 
     const BYTES: u64 = 64 << 20;
 
-    /// At which indexes each of three nodes writes, if an entry has so many bytes.
+    /// Returns the indexes at which each of three nodes checkpoints, if every entry has `entry` bytes.
     fn written(entry: u64, until: u64) -> [Vec<u64>; 3] {
         std::array::from_fn(|rank| {
             let mut written = vec![0];
-            // A tick is some entries long.
+            // One tick spans many entries.
             for index in (0..until).step_by(700) {
                 let entries = index - written[written.len() - 1];
                 let rank = Some(rank as u64);
@@ -250,7 +251,7 @@ mod tests {
             if about < 10_000 {
                 continue;
             }
-            // Once each has had its turn, a fifth of a checkpoint's log lies between any two.
+            // After the first rotation, any two checkpoints are at least a fifth of a cycle apart.
             let mut all: Vec<u64> =
                 written.iter().flatten().copied().filter(|index| *index > 2 * about).collect();
             all.sort_unstable();

@@ -1,6 +1,6 @@
-//! The wall clocks of the voters: log time follows what a majority of them has reached.
+//! Polls the voters' wall clocks, and adjusts log time to the time that a majority of them has reached.
 //!
-//! An older build does not say what its clock shows, and is left out.
+//! Older versions do not report their clocks, and are left out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::inner::Inner;
 use crate::types::{NodeId, StoredMembership};
 use crate::world::wall;
 
-/// How often the leader looks at the clocks.
+/// How often the leader polls the clocks.
 const TICK: Duration = Duration::from_secs(1);
-/// A new leader that got no answer asks again after this.
+/// How long a new leader waits before it polls again, if no majority responded.
 const PAUSE: Duration = Duration::from_millis(20);
-/// If the first majority of the clocks disagrees, a new leader waits so long for the others to decide.
+/// If the first majority of the clocks disagrees, a new leader waits this long for the remaining clocks.
 const IN_DOUBT: Duration = Duration::from_millis(250);
-/// A clock that is so many milliseconds off is told of.
+/// A clock that differs from log time by more than this is logged.
 const APART: u64 = 5_000;
 
 pub async fn run(node: Arc<Inner>) {
@@ -44,8 +44,8 @@ pub async fn run(node: Arc<Inner>) {
     }
 }
 
-/// A node has begun to lead, and nobody knows yet. Nothing is written before a majority has said what time it is; without
-/// one nothing could be.
+/// Runs before a new leader accepts requests, and waits until a majority has reported its clocks. This costs no
+/// availability, because nothing could be committed without a majority.
 pub async fn first(node: &Inner) {
     node.shared.clock.begin();
     while look(node, &membership(node), true).await.is_none() {
@@ -68,8 +68,8 @@ fn membership(node: &Inner) -> Arc<StoredMembership> {
     node.raft.server_metrics().borrow_watched().membership_config.clone()
 }
 
-/// Ask all voters, or `in_haste` only until a majority agrees, and follow them. How far each clock is ahead of log
-/// time; `None` if no majority has answered.
+/// Polls all voters, or with `in_haste` only until a majority agrees, and adjusts log time. Returns how many
+/// milliseconds each clock is ahead of log time, or `None` if no majority responded.
 async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Option<BTreeMap<NodeId, i64>> {
     let deadline = Instant::now() + node.timing.with_round_trips(TICK, 4);
     let mut answers: FuturesUnordered<_> = membership
@@ -94,13 +94,13 @@ async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Op
     if silent > minority {
         return None;
     }
-    // Only now: an entry that was applied meanwhile may have moved log time.
+    // Compare with log time only now, because an entry that was applied in the meantime may have advanced it.
     let ahead = |(voter, (wall, read)): (NodeId, (Timestamp, Instant))| {
         let since = Millis(u64::try_from(read.elapsed().as_millis()).unwrap_or_default());
         (voter, node.shared.clock.ahead(wall.after(since)))
     };
     let clocks: BTreeMap<_, _> = walls.into_iter().map(ahead).collect();
-    // A majority of the answers is not one of the voters, so each that is silent counts as the earliest.
+    // A majority of the responses need not be a majority of the voters, so count each silent voter as the earliest clock.
     let unknown = clocks.values().min().into_iter().cycle().take(silent);
     if let Some(ahead) = reached_by_majority(clocks.values().chain(unknown).copied().collect()) {
         node.shared.clock.follow(ahead);
@@ -108,7 +108,7 @@ async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Op
     Some(clocks)
 }
 
-/// What a voter's clock shows; `Ok(None)` if it is there and does not say.
+/// Reads a voter's wall clock. Returns `Ok(None)` if the voter responds but does not support the query.
 async fn ask(node: &Inner, voter: NodeId, deadline: Instant) -> Result<Option<Timestamp>, ()> {
     if voter == node.id {
         return Ok(Some(wall()));
@@ -120,7 +120,7 @@ async fn ask(node: &Inner, voter: NodeId, deadline: Instant) -> Result<Option<Ti
     }
 }
 
-/// Say which clocks have come to be off, and which are no longer.
+/// Logs the clocks that have started or stopped differing from log time.
 fn tell(membership: &StoredMembership, before: &BTreeMap<NodeId, i64>, now: &BTreeMap<NodeId, i64>) {
     let off =
         |clocks: &BTreeMap<NodeId, i64>, id| clocks.get(id).is_some_and(|ahead| ahead.unsigned_abs() > APART);
@@ -131,9 +131,9 @@ fn tell(membership: &StoredMembership, before: &BTreeMap<NodeId, i64>, now: &BTr
             (false, true) => tracing::warn!(
                 member,
                 ahead_seconds,
-                "the clock of a member and log time are apart; log time follows a majority of the clocks, slowly"
+                "a member's clock differs from log time by more than 5 seconds; log time slowly follows a majority of the clocks. Check that member's time synchronization"
             ),
-            (true, false) => tracing::info!(member, "the clock of a member and log time agree again"),
+            (true, false) => tracing::info!(member, "a member's clock agrees with log time again"),
             _ => {}
         }
     }

@@ -1,11 +1,11 @@
-//! The leader's clock of sessions: when each runs out, on the monotonic clock, in memory only.
+//! The leader's table of session deadlines. It uses the monotonic clock and exists only in memory.
 //!
-//! A new leader gives every session its full time once. Renewals move a deadline and nothing else; expiry is proposed
-//! to the log, and until that entry is decided the session is *expiring*: a renewal waits for the decision, so that
-//! none is acknowledged for a session that an entry already in the log will end. (etcd#15247 is what happens without.)
+//! A new leader gives every session its full TTL. A renewal only moves a deadline. An expiry is proposed to the log,
+//! and until that entry is decided the session is *expiring*. Renewals wait for that decision, so that none is
+//! acknowledged for a session that an entry already in the log will end. (etcd#15247 shows what happens otherwise.)
 //!
-//! A session that has missed renewals for two thirds of its time is *suspect*: that is told to the log, too, and so is
-//! the renewal that ends it. Private sessions are not: nobody may ever mean to renew them.
+//! A session that has not been renewed for two thirds of its TTL is *suspect*. That is also written to the log, and so
+//! is the renewal that clears it. Private sessions never become suspect, because they may not be meant to be renewed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,16 +14,16 @@ use coracle_store::command::Expiry;
 use coracle_store::{Session, SessionId};
 use tokio::time::Instant;
 
-/// How soon to doubt a session again, if the entry that does has not come to be applied.
+/// How soon a session is proposed as suspect again, if the previous entry has not been applied.
 const DOUBT_AGAIN: Duration = Duration::from_secs(1);
 
-/// Deadlines of all living sessions.
+/// The deadlines of all live sessions.
 #[derive(Default)]
 pub struct Deadlines {
     sessions: BTreeMap<SessionId, Deadline>,
-    /// When to look at a session again. A renewal does not touch it: the stale time is found and moved when it comes.
+    /// When to check each session next. A renewal does not update it: a stale entry is rescheduled when it comes due.
     queue: BTreeSet<(Instant, SessionId)>,
-    /// Suspect by the log, and renewed since.
+    /// Sessions that are suspect according to the log, but have been renewed since.
     renewed: BTreeSet<SessionId>,
 }
 
@@ -34,51 +34,51 @@ struct Deadline {
     queued: Instant,
     expiring: bool,
     private: bool,
-    /// By the log.
+    /// Whether the log records the session as suspect.
     suspect: bool,
 }
 
 impl Deadline {
-    /// When there is something to say of it if nobody renews it.
+    /// Returns when the session becomes suspect or expires if it is not renewed.
     fn next(&self) -> Instant {
         if self.private || self.suspect { self.at } else { self.doubtful() }
     }
 
-    /// Two thirds of the time are over.
+    /// Returns the moment at which two thirds of the TTL have passed.
     fn doubtful(&self) -> Instant {
         self.at.checked_sub(self.ttl / 3).unwrap_or(self.at)
     }
 }
 
-/// What a renewal met.
+/// The result of renewing a session in the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
-    /// Good for this long from the given arrival.
+    /// The session is valid for this long from the renewal's arrival.
     Renewed(Duration),
-    /// An expiry is in the log: ask again when it is decided.
+    /// An expiry is in the log. Retry once it is decided.
     Expiring,
-    /// Not in the table.
+    /// The session is not in the table.
     Unknown,
 }
 
-/// What the log has to be told.
+/// The session changes that must be proposed to the log.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// Out of time.
+    /// Sessions whose TTL has run out.
     pub expired: Vec<Expiry>,
-    /// Two thirds of their time are over.
+    /// Sessions that have used two thirds of their TTL.
     pub suspect: Vec<Expiry>,
-    /// Suspect until now.
+    /// Suspect sessions that have been renewed.
     pub renewed: Vec<SessionId>,
 }
 
 impl Deadlines {
-    /// Give a session its full time from `now`. Again for a known one, if its generation has risen.
+    /// Gives a session its full TTL from `now`. A known session gets it again only if its generation has increased.
     pub fn arm(&mut self, session: &Session, now: Instant) {
         let ttl = Duration::from_millis(session.ttl.0);
         let at = now + ttl;
         let (id, suspect) = (session.id, session.suspect.is_some());
-        // A lease with the id of one before it.
+        // A different TTL means that this is a new etcd lease that reuses the ID.
         if self.sessions.get(&id).is_some_and(|known| known.ttl != ttl) {
             self.remove(id);
         }
@@ -89,7 +89,7 @@ impl Deadlines {
                 known.expiring = false;
             }
             known.suspect = suspect;
-            // Renewed while the doubt was under way.
+            // The session was renewed while the entry that marks it as suspect was in flight.
             if suspect && known.doubtful() > now {
                 self.renewed.insert(id);
             }
@@ -102,7 +102,7 @@ impl Deadlines {
         self.sessions.insert(id, deadline);
     }
 
-    /// The session has ended.
+    /// Removes a session that has ended.
     pub fn remove(&mut self, id: SessionId) {
         if let Some(known) = self.sessions.remove(&id) {
             self.queue.remove(&(known.queued, id));
@@ -110,7 +110,7 @@ impl Deadlines {
         }
     }
 
-    /// Move the deadline to `arrival` + ttl, never back.
+    /// Moves the deadline to `arrival` plus the TTL, unless it is already later.
     pub fn renew(&mut self, id: SessionId, arrival: Instant) -> Renewal {
         match self.sessions.get_mut(&id) {
             None => Renewal::Unknown,
@@ -125,7 +125,8 @@ impl Deadlines {
         }
     }
 
-    /// Time left, zero if overdue. All of it if the table is still to learn of a renewal, or that its id was granted again.
+    /// Returns the remaining TTL, or zero if it is overdue. Returns the full TTL if the table has not yet seen a logged
+    /// renewal, or that the ID was granted again.
     #[must_use]
     pub fn remaining(&self, session: &Session, now: Instant) -> Option<Duration> {
         let (known, ttl) = (self.sessions.get(&session.id)?, Duration::from_millis(session.ttl.0));
@@ -133,7 +134,7 @@ impl Deadlines {
         Some(if is_behind { ttl } else { known.at.saturating_duration_since(now) })
     }
 
-    /// What is to be told of up to `limit` sessions. Those whose time has run out are marked as expiring.
+    /// Collects up to `limit` sessions of each kind to propose. Those whose TTL has run out are marked as expiring.
     pub fn due(&mut self, now: Instant, limit: usize) -> Due {
         let mut due = Due::default();
         while due.expired.len() < limit && due.suspect.len() < limit {
@@ -164,7 +165,7 @@ impl Deadlines {
         due
     }
 
-    /// The entry that would end these sessions is decided or lost. Those still here are looked at again at once.
+    /// Called when the expiry entry for these sessions is applied or lost. Those that remain are checked again at once.
     pub fn decided(&mut self, expiries: &[Expiry], now: Instant) {
         for expiry in expiries {
             if let Some(known) = self.sessions.get_mut(&expiry.session) {
@@ -184,7 +185,7 @@ mod tests {
     use super::*;
 
     fn session(id: u64, generation: u64) -> Session {
-        // Nobody doubts a private one: these tests are about the end.
+        // A private session never becomes suspect, which keeps the expiry tests simple.
         Session {
             id: SessionId(id),
             ttl: Millis(9_000),
@@ -274,8 +275,8 @@ mod tests {
         // The private one has run out.
         let due = table.due(t0 + TTL, 10);
         assert_eq!((due.suspect, due.expired.len()), (vec![expiry], 1));
-        assert_eq!(table.due(t0 + TTL, 10), Due::default(), "told once");
-        assert_eq!(table.due(t0 + TTL + DOUBT_AGAIN, 10), suspect, "and again if that was lost");
+        assert_eq!(table.due(t0 + TTL, 10), Due::default(), "proposed once");
+        assert_eq!(table.due(t0 + TTL + DOUBT_AGAIN, 10), suspect, "and again if that entry was lost");
         table.arm(&open(1, true), t0 + TTL + DOUBT_AGAIN);
         assert_eq!(table.due(t0 + TTL + DOUBT_AGAIN * 2, 10), Due::default());
         let now = t0 + TTL + DOUBT_AGAIN * 2;
@@ -283,7 +284,7 @@ mod tests {
         let renewed = Due { renewed: vec![SessionId(1)], ..Due::default() };
         assert_eq!(table.due(now, 10), renewed);
         assert_eq!(table.due(now, 10), Due::default());
-        // The next renewal tells it again, until the log knows.
+        // Each renewal proposes it again, until the log has cleared the suspicion.
         table.renew(SessionId(1), now);
         assert_eq!(table.due(now, 10), renewed);
         table.arm(&open(1, false), now);

@@ -16,7 +16,8 @@ use crate::types::Payload;
 const RETRY: Duration = Duration::from_millis(20);
 const COMMIT: Duration = Duration::from_secs(5);
 
-/// Called when this node has been elected. False: it lost the lead before the epoch began, and must not serve as leader.
+/// Called when this node has been elected. Returns `false` if it lost leadership before the epoch began, in which
+/// case it must not serve as the leader.
 pub async fn first(node: &Inner) -> bool {
     let pending = || node.shared.read().store.pending_epoch();
     let warnings = Seldom::default();

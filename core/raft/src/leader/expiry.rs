@@ -1,4 +1,4 @@
-//! Expiry: the leader watches the clock of every session and puts the end of those that ran out into the log.
+//! Expires sessions: the leader tracks every session's deadline, and proposes the expiry of those that have run out.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,14 +16,14 @@ use super::deadlines::{Deadlines, Due};
 use crate::inner::Inner;
 use crate::types::{CommittedLeaderId, Payload, Respond, WriteResult};
 
-/// How often the clock is looked at: the δ of "expires at latest ttl + δ".
+/// How often deadlines are checked. This is the δ in "a session expires at most TTL + δ after its last renewal".
 const TICK: Duration = Duration::from_millis(100);
-/// Entries under way at once: the next is written and replicated while one is applied, and others' entries find room.
+/// The limit on entries in flight. One is replicated while another is applied, and client writes are not crowded out.
 const UNDER_WAY: usize = 4;
-/// An expiry that is not decided by then is proposed again.
+/// An expiry that is not decided within this time is proposed again.
 const DECISION: Duration = Duration::from_secs(5);
 
-/// Lead, lose the lead, lead again.
+/// Runs session expiry during each term in which this node is the leader.
 pub async fn run(node: Arc<Inner>) {
     let mut changes = node.shared.leader_changes();
     loop {
@@ -39,7 +39,7 @@ pub async fn run(node: Arc<Inner>) {
     }
 }
 
-/// One term: every session gets its full time, then the clock runs until the lead is lost.
+/// Gives every session its full TTL, then expires sessions until this node stops being the leader of `term`.
 async fn reign(node: &Arc<Inner>, term: CommittedLeaderId) {
     let mut watch = node.shared.hub.watch(Selection::Prefix(vec![Family::SESSION.0]));
     let (mut seen, mut leases) = {
@@ -75,7 +75,7 @@ async fn reign(node: &Arc<Inner>, term: CommittedLeaderId) {
     }
 }
 
-/// Bring the table up to what has been applied.
+/// Updates the deadline table with the changes after revision `seen`. Returns the current revision.
 fn follow(node: &Inner, seen: Revision) -> Revision {
     let applied = node.shared.read();
     let mut guard = node.deadlines();
@@ -87,13 +87,13 @@ fn follow(node: &Inner, seen: Revision) -> Revision {
                 note(table, event, now);
             }
         }
-        // So far behind that history is gone: the living ones are all that matters.
+        // The history has been compacted past `seen`, so arm all live sessions instead.
         Err(_) => applied.store.sessions().for_each(|session| table.arm(session, now)),
     }
     applied.store.revision()
 }
 
-/// The same for leases, which are in no change.
+/// Updates the deadline table with etcd leases, which are not recorded as changes.
 fn follow_leases(node: &Inner, seen: u64) -> u64 {
     let applied = node.shared.read();
     let mut guard = node.deadlines();
@@ -104,7 +104,7 @@ fn follow_leases(node: &Inner, seen: u64) -> u64 {
         return count;
     };
     for (id, lives) in news {
-        // Its id may have been granted again, and that lease been renewed: then its time begins anew.
+        // The ID may have been granted again and that lease renewed. Its TTL then starts over.
         if !lives {
             table.remove(id);
         }
@@ -135,7 +135,7 @@ fn note(table: &mut Deadlines, event: &Event, now: Instant) {
     }
 }
 
-/// Propose an action, in this term or not at all, and wait for the decision: then its sessions can be looked at again.
+/// Proposes an action in this term only, waits for the result, and then lets its sessions be checked again.
 async fn decide(node: &Inner, term: CommittedLeaderId, action: Action) {
     let outcome = propose(node, term, action.clone()).await;
     let Action::Expire(due) = action else { return };
@@ -146,14 +146,14 @@ async fn decide(node: &Inner, term: CommittedLeaderId, action: Action) {
     let applied = node.shared.read();
     if let Some(table) = node.deadlines().as_mut() {
         table.decided(&due, Instant::now());
-        // Ended in history that this task never saw: do not propose them for ever.
+        // These sessions ended in history that this task never saw. Remove them, or they would be proposed forever.
         for expiry in due.iter().filter(|expiry| applied.store.session(expiry.session).is_none()) {
             table.remove(expiry.session);
         }
     }
 }
 
-/// Put an action into the log, in this term or not at all; its outcome, if it is decided in time.
+/// Appends an action to the log, in this term only. Returns its outcome if it is applied in time.
 async fn propose(node: &Inner, term: CommittedLeaderId, action: Action) -> Option<Outcome> {
     let principal = Principal("cluster".into());
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };

@@ -1,4 +1,4 @@
-//! A leader whose disk is full stops the writes of everybody: it lets another lead.
+//! Transfers leadership away from a leader whose disk is full, because that leader would block all writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::inner::Inner;
 
 const TICK: Duration = Duration::from_millis(500);
-/// Not again before: if all disks are full, leadership shall not go round.
+/// The minimum time between two transfers, so that leadership does not circulate when all disks are full.
 const PAUSE: Duration = Duration::from_secs(10);
 
 pub async fn run(node: Arc<Inner>) {
@@ -22,7 +22,7 @@ pub async fn run(node: Arc<Inner>) {
             continue;
         }
         match node.let_another_lead(Instant::now() + node.timing.handover_timeout()).await {
-            Ok(true) => tracing::warn!("the disk is full: another leads"),
+            Ok(true) => tracing::warn!("the disk is full; transferred leadership to another member"),
             Ok(false) => continue,
             Err(error) => tracing::warn!(?error, "the disk is full, and leadership could not be handed over"),
         }

@@ -1,7 +1,8 @@
-//! Comparison of replicas: in the background, always on (the lesson of etcd 3.5.0–3.5.2).
+//! Detects diverged replicas by comparing state hashes in the background. It is always on, because of the silent data
+//! inconsistency in etcd 3.5.0–3.5.2.
 //!
-//! Each node compares itself with each other one. Any difference is an alarm on both. But only a node that no majority of the
-//! voters agrees with is *doubted*: the others go on taking requests.
+//! Every node compares itself with every other one, and a difference raises an alarm on both. Only a node that no
+//! majority of the voters agrees with is distrusted (`lacks_hash_majority`). The others keep accepting requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ pub async fn run(node: Arc<Inner>) {
             return;
         }
         let members = node.members();
-        // Whoever differs goes on to differ, until it is replaced.
+        // A diverged peer stays diverged until it is removed from the cluster.
         findings.0.retain(|peer, _| members.iter().any(|member| member.id == *peer));
         for peer in members.iter().filter(|member| member.id != node.id) {
             let request = Request::Ask(Ask::Hashes);
@@ -37,31 +38,35 @@ pub async fn run(node: Arc<Inner>) {
                 && let Some(finding) = Finding::of(&node.shared.hashes(), &theirs)
                 && let Some(revision) = findings.note(peer.id, finding)
             {
-                tracing::error!(peer = peer.id, revision = revision.0, "replicas differ: replace one");
+                tracing::error!(
+                    peer = peer.id,
+                    revision = revision.0,
+                    "replicas have diverged: this node and a peer have different state hashes at the same revision. Replace the member that disagrees with the majority"
+                );
             }
         }
         let voters: Vec<_> = members.iter().filter(|member| member.voter).map(|member| member.id).collect();
         let (differ, doubted) = (findings.difference().is_some(), findings.doubt(node.id, &voters));
         if !node.shared.doubted.swap(doubted, Ordering::AcqRel) && doubted {
-            tracing::error!("no majority is known to have the state of this node");
+            tracing::error!("this node's state is not confirmed by a majority of the voters");
         }
         if node.shared.diverged.swap(differ, Ordering::AcqRel) && !differ {
-            tracing::info!("all replicas are the same again");
+            tracing::info!("all replicas have the same state again");
         }
     }
 }
 
-/// How the state of a peer compares with ours.
+/// How a peer's state compares with this node's.
 #[derive(Debug, Clone, Copy)]
 enum Finding {
-    /// At the last revision that could be compared.
+    /// The hashes are equal, up to this last revision that could be compared.
     Same(Revision),
-    /// At the first that is known.
+    /// The hashes differ. This is the first revision at which that is known.
     Differs(Revision),
 }
 
 impl Finding {
-    /// `None` if the two have no revision in common.
+    /// Compares two lists of hashes. Returns `None` if they have no revision in common.
     fn of(ours: &[HashAt], theirs: &[HashAt]) -> Option<Self> {
         let ours: BTreeMap<_, _> = ours.iter().map(|at| (at.revision, (at.high, at.low))).collect();
         let compared =
@@ -71,28 +76,28 @@ impl Finding {
     }
 }
 
-/// What is known of each peer. It holds while that one is away.
+/// The latest comparison with each peer. It is kept while the peer is down.
 #[derive(Debug, Default)]
 struct Findings(BTreeMap<NodeId, Finding>);
 
 impl Findings {
-    /// Answers the revision of a difference that is new.
+    /// Records a comparison. Returns the revision if it shows a new divergence.
     fn note(&mut self, peer: NodeId, finding: Finding) -> Option<Revision> {
         match (self.0.get(&peer), finding) {
             (Some(Finding::Differs(_)), Finding::Differs(_)) => return None,
-            // One of the two is behind, after a restart.
+            // One of the two nodes is behind after a restart, so this match does not clear the divergence.
             (Some(Finding::Differs(since)), Finding::Same(at)) if at < *since => return None,
             _ => self.0.insert(peer, finding),
         };
         if let Finding::Differs(at) = finding { Some(at) } else { None }
     }
 
-    /// The last revision at which a peer began to differ.
+    /// Returns the latest revision at which a peer began to differ.
     fn difference(&self) -> Option<Revision> {
         self.0.values().filter_map(|it| if let Finding::Differs(at) = it { Some(*at) } else { None }).max()
     }
 
-    /// Whether a peer differs, and no majority has been seen with our state since.
+    /// Returns whether a peer has diverged and no majority has been seen with this node's state since then.
     fn doubt(&self, own: NodeId, voters: &[NodeId]) -> bool {
         let Some(since) = self.difference() else { return false };
         let agrees = |id| id == own || matches!(self.0.get(&id), Some(Finding::Same(at)) if *at >= since);
@@ -104,7 +109,8 @@ impl Findings {
 mod tests {
     use super::*;
 
-    /// Whether node 1 has an alarm, and is doubted. It has the hash 0 at each revision; peers tell theirs, one after the other.
+    /// Returns whether node 1 detects a divergence, and whether it lacks a majority. Its own hash is 0 at every
+    /// revision, and the peers report theirs in the given order.
     fn judged(voters: &[NodeId], told: &[(NodeId, &[(u64, u64)])]) -> (bool, bool) {
         let at = |&(revision, low): &(u64, u64)| HashAt { revision: Revision(revision), high: 0, low };
         let (ours, mut findings) = ([(1, 0), (2, 0), (3, 0)].each_ref().map(at), Findings::default());

@@ -1,4 +1,5 @@
-//! History that is over its bounds, or that a client of etcd has compacted: the leader proposes what to forget.
+//! Compacts the history: the leader proposes to discard changes that exceed the retention limits, or that an etcd
+//! client has compacted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +10,10 @@ use tokio::time::Instant;
 use crate::inner::Inner;
 
 const TICK: Duration = Duration::from_millis(100);
-/// Changes forgotten by one entry: everything waits while an entry is applied, and this many take a fraction of a
-/// millisecond. Far below the bound of an entry ([`coracle_store::limits::COMPACT_SLICE`]), which is a rule of the store.
+/// The changes discarded by one entry. Applying an entry blocks everything else, and this many take a fraction of a
+/// millisecond. The store's own limit ([`coracle_store::limits::COMPACT_SLICE`]) is much higher.
 const SLICE: usize = 500;
-/// History that is kept on a full disk: for those who watch.
+/// How much history is kept on a full disk, so that watches keep working.
 const FULL: Millis = Millis(2_000);
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -44,8 +45,8 @@ pub async fn run(node: Arc<Inner>) {
     }
 }
 
-/// The next slice of history that is over its bounds. On a full disk the past is in the way of what people free: what they
-/// delete is in it.
+/// Returns the action that compacts the next slice of history, if any exceeds the limits. On a full disk little is
+/// kept, because deleted values stay in the history and would keep their space.
 fn compact(store: &Store, now: Timestamp, is_full: bool) -> Option<Action> {
     let (size, settings) = (store.history(), store.settings());
     let age = if is_full { settings.history_age.min(FULL) } else { settings.history_age };

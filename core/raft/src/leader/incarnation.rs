@@ -31,7 +31,7 @@ pub async fn run(node: Arc<Inner>) {
 
 /// Runs before a new leader accepts requests, so that the first response and the first backup have the incarnation.
 pub async fn first(node: &Inner) {
-    // `Inner::leads` is still false at this point.
+    // `NodeInner::is_leader` is still false at this point.
     let is_leader = || node.raft.server_metrics().borrow_watched().current_leader == Some(node.id);
     let committed = async {
         // The first entry of a term may be refused for a moment.

@@ -1,9 +1,10 @@
-//! The level of the log: the leader raises it to what every member can apply.
+//! Raises the feature level to the highest one that every member supports. Only the leader proposes this.
 //!
-//! A member that cannot be asked might be an older build, so nothing is raised without it; removing it is enough. Only a new
-//! cluster does not wait for members that are still to come: an older build is refused there as a peer.
+//! An unreachable member might run an older version, so the level does not rise until that member responds or is
+//! removed. The exception is a new cluster, which does not wait for members that have not started yet. It rejects
+//! older versions as peers instead.
 //!
-//! A member that holds the level answers as an older build would, so that it can become one again.
+//! A member started with `--hold-level` reports the current level as its highest, so that it can be downgraded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +20,9 @@ use crate::node::Circumstance;
 use crate::types::{NodeId, Payload};
 use crate::world;
 
-/// How often members are asked that could not be asked before, or were too old.
+/// How often the leader polls members that were unreachable or too old.
 const TICK: Duration = Duration::from_secs(1);
-/// How long the first writes of a new leader wait for this at most.
+/// The basis of the time for which this may delay a new leader's first writes.
 const AT_FIRST: Duration = Duration::from_millis(100);
 const AGAIN: Duration = Duration::from_millis(10);
 
@@ -37,15 +38,15 @@ pub async fn run(node: Arc<Inner>) {
         {
             tracing::info!(
                 member,
-                "new rules wait for a member that is of an older version, holds the level, or is away"
+                "the feature level cannot rise yet, because a member runs an older version, has --hold-level, or is unreachable"
             );
         }
     }
 }
 
-/// A node has begun to lead, and nobody knows yet: what it is going to write is written by the newest rules, if it can be.
+/// Runs before a new leader accepts requests, so that its first writes use the highest possible feature level.
 pub async fn first(node: &Inner) {
-    // A new cluster stays at what it begins with for as long as a member is away.
+    // Wait longer in a new cluster, which would otherwise stay at its initial level for as long as a member is down.
     let patience = node.timing.with_round_trips(if is_new(node) { TICK } else { AT_FIRST }, 2);
     let raised = async {
         // The first entry of a term may be refused for a moment.
@@ -56,16 +57,16 @@ pub async fn first(node: &Inner) {
     let _ = timeout(2 * patience, raised).await;
 }
 
-/// The highest level that this node agrees to.
+/// Returns the highest feature level that this node accepts.
 pub fn offered(node: &Inner) -> Level {
     if node.holds_level { node.shared.read().store.level() } else { world::newest_level() }
 }
 
 enum Raised {
     Done,
-    /// A member that offers no more, or is away.
+    /// This member supports no higher level, or is unreachable.
     WaitsFor(NodeId),
-    /// It could be, and the entry came to nothing.
+    /// The level can rise, but this attempt failed.
     NotYet,
 }
 
@@ -79,7 +80,7 @@ async fn raise(node: &Inner, patience: Duration) -> Raised {
     if common <= level() {
         return Raised::WaitsFor(behind);
     }
-    // Who has joined meanwhile may be of any version.
+    // A member that has joined in the meantime may run any version.
     if peers(node) != asked {
         return Raised::NotYet;
     }
@@ -89,11 +90,11 @@ async fn raise(node: &Inner, patience: Duration) -> Raised {
     if node.raft.client_write(payload).await.is_err() {
         return Raised::NotYet;
     }
-    tracing::info!(level = common.0, "every member knows this level of the log: it is in force");
+    tracing::info!(level = common.0, "raised the feature level; all members support it");
     Raised::Done
 }
 
-/// Nothing was ever written.
+/// Returns whether nothing has ever been written to the store.
 fn is_new(node: &Inner) -> bool {
     node.shared.read().store.revision() == Revision(0)
 }
@@ -103,13 +104,14 @@ fn peers(node: &Inner) -> Vec<NodeId> {
     membership.membership().nodes().map(|(id, _)| *id).filter(|id| *id != node.id).collect()
 }
 
-/// The highest level that all members offer, or of a new cluster those that are there; and who offers no higher one.
+/// Returns the highest level that all members support, and a member that supports no higher one. In a new cluster,
+/// unreachable members are ignored.
 async fn common(node: &Inner, peers: &[NodeId], patience: Duration) -> (Level, NodeId) {
     let is_new = is_new(node) || Flaw::LevelRaisedEarly.is_on();
     let known = join_all(peers.iter().map(|&peer| async move {
         let level = match node.ask(peer, &Request::Ask(Ask::Level), Instant::now() + patience).await {
             Ok(Answer::Level(level)) => level,
-            // An older build is refused when it greets. One that has greeted already would go on by its own rules.
+            // An older version is rejected in the handshake. One that is already connected would keep using its own rules.
             Ok(Answer::Failed(Failure::NotLeader)) | Err(Circumstance::CommitTimeout)
                 if is_new && !node.peers.is_older(peer) =>
             {

@@ -1,5 +1,8 @@
-//! Duties: what nodes do by themselves. Expiry, timers, clocks, compaction, settings, the level of the log while leading,
-//! and giving way; checkpoints and the comparison of hashes always.
+//! The background tasks that drive the replicated state and its storage.
+//!
+//! Only the leader acts on session expiry and renewals, timers, log time, compaction, cluster settings, the feature
+//! level, and the handover of leadership on a full disk. Checkpoints, the disk monitor and the hash check run on every
+//! node.
 
 mod behind;
 mod checkpoints;
@@ -24,7 +27,7 @@ use std::sync::Arc;
 
 use crate::inner::Inner;
 
-/// The duties of a node, as futures to be run side by side until the node stops.
+/// Returns the background tasks of a node, as futures that run concurrently until the node stops.
 pub fn duties(node: &Arc<Inner>) -> Vec<futures::future::BoxFuture<'static, ()>> {
     vec![
         Box::pin(expiry::run(node.clone())),

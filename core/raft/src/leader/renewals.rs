@@ -1,7 +1,7 @@
-//! Renewals: gathered, and acknowledged together after one read-index round has confirmed the lead.
+//! Batches session renewals, and acknowledges each batch after one read-index round has confirmed the leader.
 //!
-//! A deposed leader that has not noticed yet cannot get through the round, so it never acknowledges a renewal that its
-//! successor does not count: the successor gives every session its full time when it takes over, which is later.
+//! A deposed leader cannot complete the round, so it never acknowledges a renewal that its successor would not honor.
+//! The successor gives every session its full TTL when it takes over, which is after any acknowledged renewal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::gather::{ALL, Gather};
 use crate::inner::Inner;
 use crate::world;
 
-/// How soon to look again at a session whose expiry is being decided.
+/// How soon to retry the renewal of a session whose expiry is being decided.
 const EXPIRING_PAUSE: Duration = Duration::from_millis(20);
 /// How long applying up to the read index may take.
 const APPLY: Duration = Duration::from_secs(5);
@@ -31,13 +31,14 @@ pub struct Waiting {
 }
 
 impl Gather<Waiting> {
-    /// Renew a session as of now; `done` hears [`Answer::Renewed`], [`Answer::SessionExpired`] or [`Answer::Failed`].
+    /// Queues a renewal that counts from now. `done` receives [`PeerResponse::Renewed`],
+    /// [`PeerResponse::SessionExpired`] or [`PeerResponse::Failed`].
     pub fn enqueue(&self, session: SessionId, deadline: Instant, done: impl FnOnce(Answer) + Send + 'static) {
         self.put(Waiting { session, arrival: Instant::now(), deadline, done: Box::new(done) });
     }
 }
 
-/// Serve rounds until the node stops.
+/// Processes batches of renewals until the node stops.
 pub async fn run(node: Arc<Inner>) {
     loop {
         let batch = node.renewals.next(ALL).await;
@@ -51,7 +52,7 @@ pub async fn run(node: Arc<Inner>) {
     }
 }
 
-/// This node leads, and has applied everything that was committed when the round began.
+/// Returns whether this node is the leader and has applied everything that was committed when the round began.
 async fn confirm(node: &Inner) -> bool {
     match node.barrier.join().await {
         Some(Ok(index)) => {
@@ -72,7 +73,7 @@ fn settle(node: &Arc<Inner>, batch: Vec<Waiting>) {
                 (None, _) => Answer::SessionExpired,
                 (Some(_), None) => Answer::Failed(Failure::NotLeader),
                 (Some(session), Some(table)) => {
-                    // Applied a moment ago and not in the table yet.
+                    // The session may have been created a moment ago and not be in the table yet.
                     table.arm(session, Instant::now());
                     match table.renew(renewal.session, renewal.arrival) {
                         Renewal::Renewed(ttl) => {

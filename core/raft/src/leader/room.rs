@@ -1,4 +1,5 @@
-//! Room for the next checkpoint: what it needs grows with the log, and nothing may grow that it has no room for.
+//! Monitors whether the disk has space for the next checkpoint. The space needed grows with the log, and the state must
+//! not grow beyond what can be checkpointed. This task runs on every node.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +21,7 @@ pub async fn run(node: Arc<Inner>) {
             return;
         }
         let log = node.wal.log_bytes_after(node.shared.checkpointed.load(Ordering::Acquire));
-        // At rest nothing changes, but for a disk that others use.
+        // On an idle node nothing changes, unless other programs use the disk.
         if seen == Some(log) && !node.disk.is_tight() {
             continue;
         }

@@ -1,7 +1,8 @@
-//! Settings of the cluster: what all voters are started with comes into force by itself, anything else by a command.
+//! Changes the cluster settings. A value that all voters set by flag takes effect automatically. Any other change needs
+//! a command.
 //!
-//! Only the leader proposes them, one change after the other, so that two at the same time add up. A member of an older
-//! build does not say what it is started with: with one among the voters flags change nothing.
+//! Only the leader proposes settings, one change at a time, so that concurrent changes do not overwrite each other.
+//! Older versions do not report their flags, so flags have no effect while such a member is a voter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +21,15 @@ use crate::node::{Circumstance, SettingsError};
 
 const TICK: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long the first writes of a new cluster wait for its settings at most, and each voter is given to say its own.
+/// How long a new cluster's first writes may wait for its settings.
 const AT_FIRST: Duration = Duration::from_secs(2);
+/// How long each voter has to report its flags during that wait.
 const TO_SAY: Duration = Duration::from_millis(300);
 const AGAIN: Duration = Duration::from_millis(10);
-/// What differs for so long is told: flags that all have come into force sooner.
+/// A flag that differs from the cluster's setting for this long is logged. Unanimous flags take effect sooner.
 const SETTLED: Duration = Duration::from_secs(3);
 
-/// Settings that somebody named: the flags of a node, or a command. The others are nobody's wish, whatever their defaults.
+/// Settings that were given explicitly, by a node's flags or by a command. `None` means unset, not the default value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Wishes {
     #[n(0)]
@@ -40,7 +42,7 @@ pub struct Wishes {
     pub history_bytes: Option<u64>,
 }
 
-/// A change that somebody asks for.
+/// A request to change cluster settings.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct SettingsChange {
     #[n(0)]
@@ -54,7 +56,7 @@ pub struct SettingsChange {
 }
 
 impl Wishes {
-    /// The settings with these in their places.
+    /// Returns `settings` with the values that are set here replaced.
     fn put_into(&self, settings: &Settings) -> Settings {
         Settings {
             quota_bytes: self.quota_bytes.unwrap_or(settings.quota_bytes),
@@ -64,7 +66,7 @@ impl Wishes {
         }
     }
 
-    /// Those that both wish alike.
+    /// Returns the values that both set identically.
     fn shared(&self, other: &Self) -> Self {
         fn same<T: PartialEq + Copy>(one: Option<T>, other: Option<T>) -> Option<T> {
             one.filter(|one| Some(*one) == other)
@@ -77,7 +79,7 @@ impl Wishes {
         }
     }
 
-    /// Those that the settings do not fulfil.
+    /// Returns the values that are set here and differ from `settings`.
     fn unfulfilled(&self, settings: &Settings) -> Self {
         Self {
             quota_bytes: self.quota_bytes.filter(|wish| *wish != settings.quota_bytes),
@@ -109,7 +111,7 @@ pub async fn run(node: Arc<Inner>) {
             (seen, since) = (now, Instant::now());
         } else if now != told
             && since.elapsed() >= node.timing.scale(SETTLED)
-            // Who has not caught up does not know what is in force.
+            // A node that has not caught up does not know the current settings.
             && node.read_barrier(Instant::now() + node.timing.scale(TICK)).await.is_ok()
             && now == differences(&node)
         {
@@ -119,8 +121,8 @@ pub async fn run(node: Arc<Inner>) {
     }
 }
 
-/// A node has begun to lead, and nobody knows yet. Nothing can have been written by clients of a new cluster; and whoever is
-/// alone has nobody to wait for.
+/// Runs before a new leader accepts requests, and applies the flags in two cases: a new cluster, which has no
+/// client writes yet, and a single node, which has no peers to wait for.
 pub async fn first(node: &Inner) {
     let at_first = node.timing.with_round_trips(AT_FIRST, 6);
     let to_say = node.timing.with_round_trips(TO_SAY, 2);
@@ -140,8 +142,8 @@ pub async fn first(node: &Inner) {
     let _ = timeout(at_first, settled).await;
 }
 
-/// Bring into force what all voters wish. Who is `founding` takes what those wish who are there, and a quota by its memory
-/// if they wish none.
+/// Applies the values that all voters set by flag. A new cluster uses the flags of the voters that respond, and
+/// the memory-based bootstrap quota if they set none.
 async fn settle(node: &Inner, patience: Duration, founding: bool) -> Result<(), Circumstance> {
     let heard = hear(node, patience).await;
     if founding && heard.answers <= heard.voters / 2 {
@@ -168,7 +170,7 @@ async fn settle(node: &Inner, patience: Duration, founding: bool) -> Result<(), 
     propose(node, turn, &command, deadline).await.map(drop)
 }
 
-/// Change here, on the leader, what is asked for, unless the flags of all would take it back.
+/// Makes the requested change on the leader, unless the flags of all voters would revert it.
 pub async fn change_here(node: &Inner, change: SettingsChange, deadline: Instant) -> Answer {
     let SettingsChange { principal, idempotency, guards, wishes } = change;
     let flags = hear(node, node.timing.with_round_trips(TICK, 2)).await.wishes;
@@ -189,9 +191,9 @@ pub async fn change_here(node: &Inner, change: SettingsChange, deadline: Instant
     }
 }
 
-/// What the voters are started with.
+/// The settings flags that the voters have reported.
 struct Heard {
-    /// What all who have answered wish alike.
+    /// The values that all responding voters set identically.
     wishes: Wishes,
     answers: usize,
     voters: usize,
@@ -206,7 +208,7 @@ async fn hear(node: &Inner, patience: Duration) -> Heard {
         }
         match node.ask(voter, &question, deadline).await {
             Ok(Answer::Settings(wishes)) => Some(wishes),
-            // It is of an older build.
+            // The voter runs an older version.
             Ok(Answer::Failed(Failure::Unknown)) => Some(Wishes::default()),
             _ => None,
         }
@@ -216,13 +218,13 @@ async fn hear(node: &Inner, patience: Duration) -> Heard {
     Heard { wishes, answers: answers.iter().flatten().count(), voters: answers.len() }
 }
 
-/// Until everything is applied that is in the log.
+/// Waits until every entry in the log has been applied.
 async fn catch_up(node: &Inner, deadline: Instant) -> Result<(), Circumstance> {
     let last = node.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
     node.shared.index.wait(last, deadline).await.map_err(|_| Circumstance::NoLeader)
 }
 
-/// Whoever has the turn sees what all before him have changed.
+/// Takes the settings lock and catches up with the log, so that the caller sees all earlier changes.
 async fn take_turn(node: &Inner, deadline: Instant) -> Result<OwnedMutexGuard<()>, Circumstance> {
     let turn = timeout_at(deadline, node.settling.clone().lock_owned()).await;
     let turn = turn.map_err(|_| Circumstance::Overloaded)?;
@@ -230,7 +232,7 @@ async fn take_turn(node: &Inner, deadline: Instant) -> Result<OwnedMutexGuard<()
     Ok(turn)
 }
 
-/// The turn ends with the entry, also if nobody waits for it any more.
+/// Proposes a settings change. The lock is held until the entry completes, even if the caller stops waiting.
 async fn propose(
     node: &Inner,
     turn: OwnedMutexGuard<()>,
@@ -251,20 +253,20 @@ async fn propose(
             history_age = ?Duration::from_millis(settings.history_age.0),
             history_count = settings.history_count,
             history_bytes = settings.history_bytes,
-            "settings of the cluster changed"
+            "cluster settings changed"
         );
     }
     Ok(reply)
 }
 
 impl Inner {
-    /// Have the leader change settings of the cluster.
+    /// Asks the leader to change cluster settings.
     pub async fn configure(
         self: &Arc<Self>,
         change: SettingsChange,
         deadline: Instant,
     ) -> Result<Reply, SettingsError> {
-        // A leader of an older build could not be told from one that was lost with the change.
+        // Probe first: a leader of an older version would respond to the change as if its outcome were unknown.
         let question = Request::Ask(Ask::Settings(None));
         if let Some(leader) = self.leader().filter(|leader| *leader != self.id)
             && let Ok(Answer::Failed(Failure::Unknown)) = self.ask(leader, &question, deadline).await
@@ -280,7 +282,7 @@ impl Inner {
     }
 }
 
-/// A flag of this node, its value, and what is in force instead.
+/// A flag of this node, its value, and the cluster's current value.
 type Difference = (&'static str, String, String);
 
 fn differences(node: &Inner) -> Vec<Difference> {
@@ -339,10 +341,10 @@ fn tell(differences: &[Difference]) {
             flag,
             here,
             in_force,
-            "this node is started with another setting than the cluster has: start all voters with the same one, or change it by `coracle cluster set` and take the flag away"
+            "this node's flag differs from the cluster setting and has no effect: start all voters with the same value, or use `coracle cluster set` and remove the flag"
         );
     }
     if differences.is_empty() {
-        tracing::info!("the cluster has the settings that this node is started with");
+        tracing::info!("the cluster settings now match this node's flags");
     }
 }

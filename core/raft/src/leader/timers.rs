@@ -1,4 +1,4 @@
-//! Timers: the leader looks at what the program waits for, and puts the passing of time into the log.
+//! Fires recipe timers: when the earliest timer is due, the leader appends an entry that advances log time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::inner::Inner;
 
-/// How often the clock is looked at: so much later than due something happens at most, beside the entry's own time.
+/// How often timers are checked. A timer fires at most this much late, plus the time to commit the entry.
 const TICK: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -20,7 +20,7 @@ pub async fn run(node: Arc<Inner>) {
         if node.shared.stopping() {
             return;
         }
-        // An entry takes a slice: as long as more is due the next one follows at once.
+        // One entry fires a limited number of timers, so propose the next one at once while more are due.
         while node.leads() && is_due(&node) {
             let command = Command {
                 principal: Principal("cluster".into()),
@@ -31,7 +31,7 @@ pub async fn run(node: Arc<Inner>) {
             let before = node.shared.read().store.revision();
             match node.propose(command.encode().into(), Instant::now() + PATIENCE).await {
                 Ok(reply) if reply.revision > before => {}
-                // Decided already, or it cannot be done: not in a circle.
+                // The timers have already fired, or the proposal failed. Wait for the next tick instead of spinning.
                 Ok(_) | Err(_) => break,
             }
         }

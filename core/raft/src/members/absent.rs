@@ -1,4 +1,5 @@
-//! Why there is no leader, for whoever looks at this node: which voters are missing, where they were looked for, and why in vain.
+//! Explains to operators why there is no leader: which voters are missing, at which addresses they were dialed, and why
+//! that failed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,24 +11,24 @@ use crate::inner::Inner;
 use crate::node::MemberStatus;
 
 const TICK: Duration = Duration::from_secs(1);
-/// An election takes less.
+/// How long the cluster may have no leader before a warning is logged. An election takes less.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How often the log says it while it lasts.
+/// How often the warning is repeated.
 const REMINDER: Duration = Duration::from_secs(30);
 
 impl Inner {
     fn missed(&self, status: &MemberStatus) -> String {
-        let reason = self.peers.trouble(status.id).unwrap_or_else(|| "no answer yet".to_owned());
+        let reason = self.peers.trouble(status.id).unwrap_or_else(|| "no response yet".to_owned());
         format!("{} at {} ({reason})", status.member.name, status.member.peer)
     }
 
-    /// `None` while there is a leader.
+    /// Returns a message that explains why there is no leader, or `None` if there is one.
     pub fn why_no_leader(&self) -> Option<String> {
         if self.leader().is_some() {
             return None;
         }
         if self.disk.is_installing() {
-            return Some("not listening to the leader: installing its snapshot".to_owned());
+            return Some("no contact with the leader while this node installs its snapshot".to_owned());
         }
         let members = self.members();
         let voters = members.iter().filter(|member| member.voter);
@@ -45,7 +46,7 @@ impl Inner {
             let known =
                 members.iter().find(|member| member.id == self.id).map(|own| own.member.peer.as_str());
             format!(
-                "no leader: the others answer, and do not find this node, which listens for them on {}. They look for it at {}: start it with that address as --peer-listen, or with one of this machine",
+                "no leader: this node reaches the other members, but they cannot reach it. It listens for peers on {}, and they dial {}: set --peer-listen to that address, or to another reachable address of this machine",
                 self.peer_address().map_or_else(String::new, |address| address.to_string()),
                 known.unwrap_or("no address")
             )
@@ -57,10 +58,10 @@ impl Inner {
                 self.timing.election_timeout
             )
         } else if 2 * there > all {
-            format!("no leader yet: {there} of {all} voters are there, and will elect one")
+            format!("no leader yet: {there} of {all} voters are reachable, and will elect one")
         } else {
             format!(
-                "no leader: {there} of {all} voters are there, and it takes {}. Nobody answers as {}: start them, or fix the connection. Only if they are lost for good, use `coracle recover`",
+                "no leader: {there} of {all} voters are reachable, and {} are needed. Cannot reach {}: start them, or fix the connection. Use `coracle recover` only if they are permanently lost",
                 all / 2 + 1,
                 absent.join(", ")
             )
@@ -68,7 +69,7 @@ impl Inner {
     }
 }
 
-/// Say it in the log, at first and now and then.
+/// Logs membership events, and logs periodically why there is no leader.
 pub async fn run(node: Arc<Inner>) {
     let (mut since, mut said) = (Instant::now(), None::<Instant>);
     let mut roll = Roll::default();

@@ -1,8 +1,8 @@
-//! Changes of membership on the leader: one after the other, each to its end, whoever asked for it and goes away.
+//! Runs membership changes on the leader, one at a time. A change runs to completion even if its requester disconnects.
 //!
-//! A voter is made only of a node that answers and has caught up, and none is taken out unless the rest can go on without
-//! it; both are asked at that moment. What openraft does in two steps (both sets of voters, then the new one) is finished
-//! by whoever leads: see `finish`.
+//! A node is promoted only if it responds and has caught up, and a voter is removed only if the rest keep a quorum.
+//! Both are checked at the time of the change. openraft changes voters in two steps (joint consensus, then the new
+//! set), and any leader completes an interrupted change: see `finish_joint_consensus`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,25 +23,25 @@ use crate::node::{Circumstance, MemberError, MemberStatus};
 use crate::types::{Member, NodeId, Payload, Types};
 use crate::world;
 
-/// A member that lags by no more entries than this counts as one that can go on.
+/// A member that lags by at most this many entries counts as caught up.
 const CAUGHT_UP: u64 = 1000;
-/// How long a member may take to answer that it is there. Above the pause after which one is dialled again that was away.
+/// How long a member may take to respond to a probe. Longer than the dial backoff for a member that was down.
 const ANSWER: Duration = Duration::from_millis(800);
-/// How long a change waits for a member that answers and still has to catch up.
+/// How long a change waits for a responsive member to catch up.
 const CATCHING_UP: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_millis(20);
 /// The longest pause between two attempts to write a change.
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// How long one attempt to finish an interrupted change waits for its first step to commit.
 const FINISH: Duration = Duration::from_secs(1);
-/// How often a leader looks for a change that somebody has left half-way.
+/// How often the leader checks for an interrupted membership change.
 const TICK: Duration = Duration::from_millis(200);
 
 type Membership = ChangeMembers<NodeId, Member>;
 type Refusal = RaftError<Types, ClientWriteError<Types>>;
 
 impl Inner {
-    /// Change the membership here, on the leader. Nobody who waits for it can stop it by going away.
+    /// Changes the membership on the leader. It runs in its own task, so dropping the future does not cancel it.
     pub async fn change_members_here(self: &Arc<Self>, ask: Ask, deadline: Instant) -> Answer {
         let node = self.clone();
         let change = world::spawn(async move {
@@ -101,7 +101,7 @@ impl Inner {
         if is_pending {
             return Err(MemberError::Busy);
         }
-        // Whoever no longer votes after this is no member any more: nobody becomes a learner again.
+        // A voter that is removed leaves the cluster. It is never demoted to a learner.
         self.raft.change_membership(change.clone(), false).await.map(drop).map_err(refused)
     }
 
@@ -141,7 +141,7 @@ impl Inner {
         {
             return Err(MemberError::Loopback(hidden.id));
         }
-        // A ticket in the log: its index is nobody else's, for ever.
+        // Append a no-op to reserve a log index, from which a node ID is derived that is never reused.
         let ticket = Command {
             principal: Principal("cluster".into()),
             idempotency: None,
@@ -155,8 +155,8 @@ impl Inner {
         Ok(id)
     }
 
-    /// Who was announced and has never been here gets the id that it was given then, and so does who proves to be the same
-    /// by its key. Two that ask at once for one name are two.
+    /// Handles a request to add a member that matches an existing one. It gets the existing ID if that member was
+    /// added in advance and has never connected, or if it has the same key. Two nodes with different keys never share an ID.
     async fn admit_again(
         &self,
         known: &MemberStatus,
@@ -169,7 +169,7 @@ impl Inner {
             && !known.voter
             && known.matched.is_none()
             && !self.peers_seen.has_acknowledged(id);
-        // etcd's tools announce an address, which stands for the name until the member comes.
+        // etcd's tools add a member by address only. The address serves as its name until the member joins.
         let is_meant = old.name == member.name || (old.name == old.peer && old.peer == member.peer);
         if !is_same && (member.key.is_none() || !is_unused || !is_meant) {
             let was_here = member.key.is_some() && old.name == member.name;
@@ -207,7 +207,7 @@ impl Inner {
         if id == self.id {
             let heir = self.heir().await.ok_or(MemberError::WouldLoseQuorum)?;
             self.give_way(heir, deadline).await?;
-            // The new leader is asked to go on.
+            // The caller retries the removal on the new leader.
             return Err(MemberError::Circumstance(Circumstance::NoLeader));
         }
         self.write_members(&ChangeMembers::RemoveVoters(BTreeSet::from([id])), deadline).await?;
@@ -226,7 +226,7 @@ impl Inner {
         Ok(to)
     }
 
-    /// Let another lead, who can.
+    /// Transfers leadership to `to`, and waits until it is the leader.
     async fn give_way(&self, to: NodeId, deadline: Instant) -> Result<(), MemberError> {
         let gone = |_| MemberError::Circumstance(Circumstance::NoLeader);
         self.raft.trigger().transfer_leader(to).await.map_err(gone)?;
@@ -234,7 +234,7 @@ impl Inner {
         loop {
             match self.shared.leader() {
                 Some(leader) if leader == to => return Ok(()),
-                // It has died meanwhile, and others were faster.
+                // The target has failed in the meantime, and another voter won the election.
                 Some(leader) if leader != self.id => return Err(MemberError::Silent(to)),
                 _ => {}
             }
@@ -243,7 +243,8 @@ impl Inner {
         }
     }
 
-    /// Let the voter lead that answers and has most of the log; false if there is none, or this node does not lead.
+    /// Transfers leadership to the responsive voter with the longest log. Returns `false` if there is no such voter,
+    /// or if this node is not the leader.
     pub async fn let_another_lead(&self, deadline: Instant) -> Result<bool, MemberError> {
         if !self.leads() {
             return Ok(false);
@@ -270,20 +271,20 @@ impl Inner {
         if 2 * able > voters.len() { Ok(()) } else { Err(MemberError::WouldLoseQuorum) }
     }
 
-    /// Those of these members that answer at this moment and have caught up.
+    /// Returns those of the given members that respond now and have caught up.
     async fn able(&self, of: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let answers = join_all(of.iter().map(|id| async move { (*id, self.answers(*id).await) })).await;
         let caught_up = |id: &NodeId| self.lag(*id).is_none();
         answers.into_iter().filter(|(_, answers)| *answers).map(|(id, _)| id).filter(caught_up).collect()
     }
 
-    /// An older build does not know each question, but it answers.
+    /// Probes a member. Any response counts, including that of an older version that does not know the query.
     async fn answers(&self, id: NodeId) -> bool {
         let deadline = Instant::now() + self.timing.with_round_trips(ANSWER, 3);
         let mut answered = id == self.id;
         while !answered && Instant::now() < deadline {
             answered = match self.ask(id, &Request::Ask(Ask::Level), deadline).await {
-                // Not reached: it may be dialled again in a moment.
+                // Not connected. The dial backoff may end in a moment.
                 Ok(Answer::Failed(Failure::NotLeader)) | Err(Circumstance::Overloaded) => {
                     sleep(AGAIN).await;
                     false
@@ -295,7 +296,7 @@ impl Inner {
         answered
     }
 
-    /// What a member has of the log, and what there is, if that is too little.
+    /// Returns the member's last log index and the leader's, if the member has not caught up.
     fn lag(&self, id: NodeId) -> Option<(u64, u64)> {
         let last = self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
         let matched = self.member(id).ok().and_then(|member| member.matched);
@@ -320,7 +321,7 @@ impl Inner {
     }
 }
 
-/// A duty of the leader: a change that was left between its two steps goes on to its end.
+/// A leader task that completes a membership change that was interrupted between its two steps.
 pub async fn finish(node: Arc<Inner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -332,12 +333,12 @@ pub async fn finish(node: Arc<Inner>) {
         if !node.leads() || !is_joint() || Flaw::ChangeLeftHalfWay.is_on() {
             continue;
         }
-        // Whoever has the turn ends it.
+        // If the lock is held, its holder completes the change.
         if let Ok(_turn) = node.changing.try_lock() {
             let deadline = Instant::now() + node.timing.with_round_trips(FINISH, 2);
             match node.write_members(&ChangeMembers::AddVoterIds(BTreeSet::new()), deadline).await {
-                Ok(()) => tracing::info!("finished a membership change that was left half-way"),
-                Err(error) => tracing::debug!(?error, "a membership change is still half-way"),
+                Ok(()) => tracing::info!("completed an interrupted membership change"),
+                Err(error) => tracing::debug!(?error, "cannot complete an interrupted membership change yet"),
             }
         }
     }

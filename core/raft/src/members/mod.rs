@@ -1,4 +1,4 @@
-//! Members of the cluster as this node knows them, and how it asks the leader to change them.
+//! Cluster membership: lists the members, adds, promotes and removes them, and keeps their addresses up to date.
 
 pub mod absent;
 mod change;
@@ -25,13 +25,13 @@ use crate::types::NodeId;
 pub use change::finish;
 pub use vote::ask as ask_for_a_vote;
 
-/// The first ids belong to the founders; everybody later has 100 + the log index that admitted it.
+/// Node IDs up to this belong to initial members. A later member's ID is this plus the log index that admitted it.
 pub const FOUNDERS: NodeId = 100;
-/// A peer that has acknowledged nothing for so long is shown as down.
+/// A peer that has acknowledged nothing for this long is reported as unreachable.
 const SILENT: Duration = Duration::from_secs(3);
 
 impl Inner {
-    /// Ask the leader to change the membership.
+    /// Asks the leader to change the membership.
     pub async fn change_members(
         self: &Arc<Self>,
         ask: Ask,
@@ -43,7 +43,7 @@ impl Inner {
         };
         match self.ask_leader(ask, deadline).await {
             Ok(Answer::Member(id)) => Ok(id),
-            // It was asked again after the leader had changed, and is done.
+            // The removal was retried after a leader change, and the first attempt had succeeded.
             Ok(Answer::MemberRefused(refusal))
                 if removed.is_some_and(|id| MemberError::Unknown(id) == refusal.clone().into()) =>
             {
@@ -55,7 +55,7 @@ impl Inner {
         }
     }
 
-    /// The members as this node knows them.
+    /// Returns the members as seen by this node.
     #[must_use]
     pub fn members(&self) -> Vec<MemberStatus> {
         let metrics = self.raft.metrics().borrow_watched().clone();
@@ -101,7 +101,7 @@ impl Inner {
     }
 }
 
-/// Whether a peer address, `host:port`, is one that each machine has for itself.
+/// Returns whether a peer address (`host:port`) is `localhost` or a loopback IP address.
 pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -1,5 +1,6 @@
-//! What members tell each other, once a second: the notices of where each is found, how far each has acknowledged the log,
-//! and the beginning of their history. Nothing of consensus is taken from a member before that is known to be ours.
+//! The gossip that members exchange once a second: their address notices, the log index that each has acknowledged,
+//! and the keys that identify the origin of their history. A member's consensus messages are accepted only after its
+//! gossip has shown that it shares this node's history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +20,12 @@ use crate::succession::Successor;
 use crate::types::NodeId;
 
 const TICK: Duration = Duration::from_secs(1);
-/// The same while a member has not answered yet: consensus waits for that.
+/// The gossip interval while some member has not responded yet, because consensus waits for that.
 const AT_FIRST: Duration = Duration::from_millis(50);
-/// Members that are there ask each other at least this often, wherever they find each other.
+/// Every live member that can reach this node gossips with it within this time.
 const UNFOUND: Duration = Duration::from_millis(2500);
 
-/// All that is news for another member.
+/// One gossip message. Requests and responses have the same form.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct News {
     #[n(0)]
@@ -32,16 +33,16 @@ pub struct News {
     /// The highest committed log index that each member has acknowledged.
     #[n(1)]
     pub acknowledged: Vec<(NodeId, u64)>,
-    /// The keys of the founders, by the membership: another history of the same cluster has others.
+    /// The keys of the initial members. They differ if the same cluster ID was bootstrapped a second time.
     #[n(2)]
     pub founders: Vec<(NodeId, PublicKey)>,
-    /// Whoever says this has a leader.
+    /// Whether the sender has a leader.
     #[n(3)]
     pub is_led: bool,
-    /// Who says it.
+    /// The sender.
     #[n(4)]
     pub from: NodeId,
-    /// Where that one has found the member that it asks.
+    /// The address at which the sender has reached the recipient.
     #[n(5)]
     pub found: Option<String>,
     /// A cluster that replaces this one, while the sender decides about it or stops for it.
@@ -50,7 +51,7 @@ pub struct News {
 }
 
 impl Inner {
-    /// What a peer says, and what there is to say to it.
+    /// Processes a peer's gossip and returns this node's.
     pub fn exchange(&self, news: News) -> News {
         self.hear(news);
         self.news()
@@ -61,7 +62,7 @@ impl Inner {
         let differs =
             |theirs: &(NodeId, PublicKey)| known.iter().any(|ours| ours.0 == theirs.0 && ours.1 != theirs.1);
         if news.founders.iter().any(differs) {
-            // Who has a majority goes on.
+            // The two nodes have different histories. The one that has a majority continues.
             if news.is_led && self.leader().is_none() {
                 self.shared.fail(FOUNDED_AGAIN);
             }
@@ -95,14 +96,14 @@ impl Inner {
         founders.filter_map(|(id, member)| Some((*id, member.key?))).collect()
     }
 
-    /// Of where others are only what the membership does not say yet.
+    /// Builds this node's gossip. It includes other members' notices only if the membership does not have them yet.
     pub fn news(&self) -> News {
         let membership = self.shared.read().membership.clone();
-        // With nothing but the entry that each founder writes for itself it might be one that has lost its disk.
+        // An initial member that has only its self-written first entry may have lost its disk.
         let is_member = self.id > FOUNDERS || self.wal.stamp().last.is_some_and(|last| last.index > 0);
         let is_news = |notice: &&Notice| {
             let known = membership.membership().get_node(&notice.id);
-            // What this node knows of itself may be of yesterday, or nothing at all.
+            // Always send this node's own notice, because its copy of the membership may be outdated or empty.
             if notice.id == self.id {
                 is_member
             } else {
@@ -122,7 +123,7 @@ impl Inner {
     }
 }
 
-/// Tell and hear the news, for as long as the node runs.
+/// Exchanges gossip with all members until the node stops.
 pub async fn run(node: Arc<Inner>) {
     let unfound = node.timing.with_round_trips(UNFOUND, 8);
     let mut astray = None;
@@ -130,7 +131,7 @@ pub async fn run(node: Arc<Inner>) {
     while !node.shared.stopping() {
         node.correct_client();
         let news = node.news();
-        // The data directory names the members of its first day, and some of them may have left since.
+        // The identity file lists the members at the time it was created, and some may have been removed since.
         let (gone, peers): (Vec<_>, Vec<_>) =
             node.peers.ids().into_iter().partition(|peer| node.peers_seen.removed(*peer));
         for peer in gone {
@@ -154,7 +155,7 @@ pub async fn run(node: Arc<Inner>) {
             answered |= matches!(answer, Ok(Answer::News(_)));
             match answer {
                 Ok(Answer::News(news)) => node.hear(news),
-                // An older build has no news.
+                // An older version does not support gossip.
                 Ok(Answer::Failed(Failure::Unknown)) => node.peers_seen.accept(peer),
                 _ => {}
             }
@@ -169,7 +170,7 @@ pub async fn run(node: Arc<Inner>) {
             node.write_notices().await;
         }
         let knows_all = peers.iter().all(|peer| node.peers_seen.knows(*peer));
-        // Who has been reached only now has yet to hear where it was found.
+        // A member that was first reached in this round has not yet learned at which address.
         let has_told_all = unconnected.iter().all(|peer| node.peers.at(**peer).is_none());
         let is_rejoining = node.leader().is_some() && node.why_not_rejoined().is_some();
         sleep(AT_FIRST).await;

@@ -1,6 +1,6 @@
-//! The notice of a member: where it is found, signed with the key of its data directory, so that anybody may pass it on.
+//! A member's announcement of its addresses. It is signed with the member's key, so that any other member can relay it.
 //!
-//! Of two notices the later one counts.
+//! The later of two notices wins.
 
 use coracle_store::Timestamp;
 use minicbor::{Decode, Encode};
@@ -9,7 +9,7 @@ use crate::key::{Key, PublicKey, Signature, signed};
 use crate::types::{Member, NodeId};
 use crate::world::wall;
 
-/// Where a member says that it is.
+/// A signed announcement of a member's peer address and client URL.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Notice {
     #[n(0)]
@@ -29,7 +29,7 @@ pub struct Notice {
 }
 
 impl Notice {
-    /// Said now by the owner of a key, later than anything it has said before.
+    /// Creates and signs a notice with the current time, or just after `before` if that is later.
     pub fn sign(
         key: &Key,
         cluster: u128,
@@ -42,7 +42,7 @@ impl Notice {
         unsigned.signed(key, cluster)
     }
 
-    /// The same as if said right after `before`, so that it outranks nothing that was said since.
+    /// Re-signs the notice with a time just after `before`, so that it overrides no notice issued since then.
     pub fn backdated(self, key: &Key, cluster: u128, before: Option<Timestamp>) -> Self {
         Self { since: Timestamp(before.map_or(0, |before| before.0) + 1), ..self }.signed(key, cluster)
     }
@@ -56,13 +56,13 @@ impl Notice {
         format!("coracle member {cluster:032x} {id} {}\n{peer}\n{client}", since.0).into()
     }
 
-    /// Whether this member has said so. Who has told no key yet is believed once.
+    /// Returns whether this member signed the notice. If the member has no recorded key yet, the notice's key is trusted.
     pub fn is_of(&self, member: &Member, cluster: u128) -> bool {
         member.key.is_none_or(|key| key == self.key)
             && signed(&self.key, &self.text(cluster), &self.signature)
     }
 
-    /// The member as it is known from now on, if that is new.
+    /// Returns the member with this notice applied, or `None` if the notice is outdated or changes nothing.
     pub fn changes(&self, member: &Member) -> Option<Member> {
         let (peer, client) = (self.peer.clone(), self.client.clone());
         let now =
@@ -85,16 +85,16 @@ mod tests {
         };
         let founder = Member::new("n2", "old:1", "");
         let notice = said(&own, "new:1", None);
-        assert!(notice.is_of(&founder, 7), "it has told no key yet");
-        assert!(!notice.is_of(&founder, 8), "said in another cluster");
-        let known = notice.changes(&founder).expect("news");
+        assert!(notice.is_of(&founder, 7), "no key is recorded yet");
+        assert!(!notice.is_of(&founder, 8), "signed for another cluster");
+        let known = notice.changes(&founder).expect("the notice changes the member");
         assert_eq!((known.peer.as_str(), known.name.as_str()), ("new:1", "n2"));
         assert_eq!(notice.changes(&known), None);
-        assert!(!said(&other, "new:2", Some(notice.since)).is_of(&known, 7), "a stranger");
+        assert!(!said(&other, "new:2", Some(notice.since)).is_of(&known, 7), "signed with another key");
         assert!(!Notice { peer: "new:2".into(), ..notice.clone() }.is_of(&known, 7), "changed on the way");
         let later = said(&own, "new:2", Some(notice.since));
         assert!(later.is_of(&known, 7));
-        let moved = later.changes(&known).expect("news");
+        let moved = later.changes(&known).expect("the notice changes the member");
         assert_eq!(notice.changes(&moved), None, "an old notice that is passed on");
     }
 }

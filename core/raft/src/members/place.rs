@@ -1,7 +1,7 @@
-//! Where this node is found, and where the others are: what is said of it, and what becomes part of the membership.
+//! Announces this node's addresses, tracks those of the other members, and records changes in the membership.
 //!
-//! A member that has moved tells those that it still finds. They look for it there from then on, and the leader writes it
-//! into the membership.
+//! A member whose address has changed announces it to the members that it can still reach. They dial the new address
+//! from then on, and the leader writes it to the membership.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,13 +23,13 @@ use crate::types::{Member, Membership, NodeId};
 /// How long one change of the membership may take.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The latest notices that this node has heard, its own among them.
+/// The latest address notice of each member, including this node's own.
 #[derive(Debug, Default)]
 pub struct Board {
     notices: Mutex<BTreeMap<NodeId, Notice>>,
-    /// Where this node is if the others do not find it where they know it.
+    /// This node's listen address, if it differs from the recorded one. Announced only if the recorded one fails.
     elsewhere: Mutex<Option<String>>,
-    /// Where each of the others has found this node.
+    /// The address at which each other member has reached this node.
     found: Mutex<BTreeMap<NodeId, String>>,
     /// Signals a newer notice, so that it is sent or recorded without waiting for the next periodic exchange.
     pub changed: Notify,
@@ -73,7 +73,7 @@ impl Board {
 }
 
 impl Inner {
-    /// Where this node is, and where the operator says that others are.
+    /// Announces this node's addresses at startup, and dials moved members at their addresses from `--initial-cluster`.
     pub async fn post_first_notices(&self, identity: &Identity, options: &Options) -> Result<(), StartError> {
         let Options { start, member: own, is_advertised, .. } = options;
         let membership = self.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
@@ -82,7 +82,7 @@ impl Inner {
             tracing::info!(
                 member = id,
                 address,
-                "looking for a member where --initial-cluster says that it is"
+                "--initial-cluster has a new address for a member; dialing that address too"
             );
             self.peers.told(id, &address);
         }
@@ -91,7 +91,7 @@ impl Inner {
         Ok(())
     }
 
-    /// This node is found at another place than it was started with; what is empty stays as it was.
+    /// Announces addresses that differ from those this node was started with. `None` keeps the current value.
     pub fn move_to(&self, peer: Option<String>, client: Option<String>) {
         let membership = self.shared.read().membership.clone();
         let mut known = membership.membership().get_node(&self.id).cloned().unwrap_or_default();
@@ -107,9 +107,9 @@ impl Inner {
         self.say_where(membership.membership(), &known, &now, false);
     }
 
-    /// Where this node is. An address that was only found out does not replace one at which the others still find it: that
-    /// may be the name in a certificate, or a way in that is not to be seen from here. Nor does a loopback address replace
-    /// another one.
+    /// Signs a notice with this node's addresses. A detected (not advertised) peer address does not replace one at
+    /// which the others still reach this node, because that may be the name in a certificate or a route that is not
+    /// visible from here. A loopback address never replaces a non-loopback one.
     fn say_where(&self, members: &Membership, known: &Member, now: &Member, is_advertised: bool) {
         let host = |url: &str| url.split("://").last().unwrap_or_default().trim_end_matches('/').to_owned();
         let is_worse = |new: &str, old: &str| {
@@ -122,7 +122,8 @@ impl Inner {
         if is_worse(&peer, &known.peer) {
             peer.clone_from(&known.peer);
         } else if !is_advertised && peer != known.peer && !known.peer.is_empty() {
-            // Nobody can tell a node that is alone, and a name goes with its machine.
+            // A single node has no peers to test the old address, so it switches, unless that is a host name, which
+            // moves with its machine.
             let is_name = host(&known.peer)
                 .rsplit_once(':')
                 .is_some_and(|(host, _)| host.trim_matches(['[', ']']).parse::<IpAddr>().is_err());
@@ -132,7 +133,7 @@ impl Inner {
         }
         let only_repeats = self.board.elsewhere().is_some() && peer == known.peer;
         let notice = Notice::sign(&self.key, self.cluster, self.id, (peer, client), known.since);
-        // An earlier run may have told a newer address, which this node's log does not have yet.
+        // An earlier run may have announced a newer address that this node's log does not have yet.
         self.board.put(if only_repeats {
             notice.backdated(&self.key, self.cluster, known.since)
         } else {
@@ -140,7 +141,7 @@ impl Inner {
         });
     }
 
-    /// A notice of an earlier run has outranked this one's, and names another client URL: say it again, later.
+    /// Announces the client URL again, with a later time, if a notice from an earlier run has overridden it.
     pub fn correct_client(&self) {
         let Some(own) = self.board.lock().get(&self.id).cloned() else { return };
         let known = self.shared.read().membership.membership().get_node(&self.id).cloned();
@@ -163,8 +164,8 @@ impl Inner {
         self.board.found().values().any(|at| Some(at) == own.as_ref())
     }
 
-    /// Others have answered for a while, and none of them finds this node where it is known to be: it is where they do, or
-    /// else where it listens.
+    /// Called when peers have responded for a while but none has reached this node at its announced address. Announces
+    /// an address at which a peer has reached it, or else its listen address.
     pub fn follow_who_finds_it(&self) {
         let Some(own) = self.board.lock().get(&self.id).cloned() else { return };
         let found = self.board.found().values().next().cloned();
@@ -173,12 +174,12 @@ impl Inner {
         tracing::info!(
             before = own.peer,
             now = peer,
-            "nobody finds this node where it was: saying where it is"
+            "no member reaches this node at its previous peer address; announcing the new address to the cluster"
         );
         self.board.put(Notice::sign(&self.key, self.cluster, self.id, (peer, own.client), Some(own.since)));
     }
 
-    /// On the leader: an older build tells its client URL, and nothing else.
+    /// Records a member's client URL on the leader. Older versions announce only this, and send no notices.
     pub async fn introduce_here(
         &self,
         id: NodeId,
@@ -194,7 +195,7 @@ impl Inner {
         Ok(id)
     }
 
-    /// On the leader: what has been said becomes part of the membership.
+    /// Writes the announced addresses to the membership. Runs on the leader.
     pub async fn write_notices(&self) {
         let membership = self.shared.read().membership.clone();
         let changed = self.news().notices.into_iter().filter_map(|notice| {
@@ -210,10 +211,10 @@ impl Inner {
             changed.values().map(|member| (member.name.clone(), member.peer.clone())).collect();
         let change = ChangeMembers::SetNodes(changed);
         let deadline = Instant::now() + self.timing.with_round_trips(PATIENCE, 2);
-        // A leader that is replaced learns what became of its entry only if the others find it, and for that the news must go on.
+        // A deposed leader learns the outcome of its entry only if the others can reach it, so gossip must not block here.
         match timeout_at(deadline, self.write_members(&change, deadline)).await {
-            Ok(Ok(())) => tracing::info!(members = ?said, "where members are is known"),
-            ended => tracing::debug!(?ended, "where members are is not written yet"),
+            Ok(Ok(())) => tracing::info!(members = ?said, "recorded member addresses in the membership"),
+            ended => tracing::debug!(?ended, "cannot record member addresses in the membership yet"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The roll call: lines for the log about members that go and come.
+//! Logs when members join, become voters, become unreachable, come back and are removed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,13 +8,14 @@ use tokio::time::Instant;
 use crate::inner::Inner;
 use crate::types::NodeId;
 
-/// A connection that is made again within this time is not worth a line.
+/// A connection that is restored within this time is not logged.
 const PATIENCE: Duration = Duration::from_millis(1500);
-/// Between two lines about one absence: for another reason, and for the same.
+/// The minimum time between two lines about one outage, if the reason has changed.
 const NEWS: Duration = Duration::from_secs(5);
+/// The same, if the reason is unchanged.
 const REMINDER: Duration = Duration::from_mins(1);
 
-/// The members at the last call.
+/// The members as of the last check.
 #[derive(Default)]
 pub struct Roll(BTreeMap<NodeId, Seen>);
 
@@ -38,7 +39,7 @@ impl Roll {
             let seen = before.remove(&id);
             match &seen {
                 None if !is_first => tracing::info!(id, voter, "member {name} at {peer} has joined"),
-                Some(seen) if voter && !seen.voter => tracing::info!(id, "member {name} votes"),
+                Some(seen) if voter && !seen.voter => tracing::info!(id, "member {name} is now a voter"),
                 _ => {}
             }
             let mut absence = seen.and_then(|seen| seen.absence);
@@ -54,7 +55,7 @@ impl Roll {
             self.0.insert(id, Seen { name, voter, absence });
         }
         for (id, gone) in before {
-            tracing::info!(id, "member {} was taken out", gone.name);
+            tracing::info!(id, "member {} was removed", gone.name);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A node that was told to vote when it joined asks for its vote as soon as it has caught up.
+//! Requests promotion for a node that joined to become a voter, as soon as it has caught up.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +11,7 @@ use crate::inner::Inner;
 use crate::node::MemberError;
 
 const TICK: Duration = Duration::from_millis(500);
-/// How long one change may take.
+/// How long one promotion attempt may take.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 pub fn ask(node: Arc<Inner>) -> impl Future<Output = ()> {
@@ -32,7 +32,7 @@ async fn until_promoted(node: &Arc<Inner>) {
         if membership.voter_ids().any(|id| id == node.id) {
             return;
         }
-        // Not before it has seen its own admission.
+        // Wait until this node has applied its own admission.
         if membership.membership().get_node(&node.id).is_none() || node.leader().is_none() {
             continue;
         }
@@ -44,11 +44,11 @@ async fn until_promoted(node: &Arc<Inner>) {
         }
         match promoted {
             Ok(_) => {
-                tracing::info!("this node has caught up and votes");
+                tracing::info!("this node has caught up and is now a voter");
                 return;
             }
             Err(error) if told.as_ref() != Some(&std::mem::discriminant(&error)) => {
-                tracing::info!(reason = ?error, "this node does not vote yet");
+                tracing::info!(reason = ?error, "this node cannot be promoted to a voter yet");
                 told = Some(std::mem::discriminant(&error));
             }
             Err(_) => {}

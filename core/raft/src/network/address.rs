@@ -1,8 +1,8 @@
-//! One address of a member, and what its name stands for.
+//! Resolves one peer address through DNS, and caches the result.
 //!
-//! A name server that is silent costs its time once, not with each dial: a look-up goes on after who asked has given
-//! up, and the next one to ask gets its answer. While it lasts, what was found before is used. That may be out of
-//! date, but whoever answers there has to say who it is.
+//! An unresponsive DNS server delays only one dial, not every dial: a lookup continues after its caller has given up,
+//! and the next caller gets its result. During a lookup, the cached result is used. That result may be outdated, which
+//! is safe because the peer has to identify itself in the handshake.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -14,12 +14,12 @@ use tokio::time::{Instant, timeout};
 
 use super::dial::HEAD_START;
 
-/// How long a dial waits for a name that was never found. A look-up that takes longer gets another one beside it: the
-/// name server may have come back, and the resolver asks again only after seconds.
+/// How long a dial waits for a name that has never resolved. A lookup that takes longer is joined by another one,
+/// because the DNS server may have recovered and the resolver retries only after seconds.
 const LOOK_UP: Duration = Duration::from_millis(1500);
 const LOOK_UPS_MAX: u8 = 4;
 
-/// `host:port`, where a member was said to be.
+/// A member's `host:port`, with the cached result of resolving it.
 pub struct Address {
     pub address: Arc<str>,
     name: watch::Sender<Name>,
@@ -27,14 +27,14 @@ pub struct Address {
 
 #[derive(Default)]
 struct Name {
-    /// What it stood for last; empty if it was never found.
+    /// The result of the last successful lookup. Empty if the name has never resolved.
     found: Vec<SocketAddr>,
-    /// Which of them worked last.
+    /// The resolved address that worked last.
     worked: Option<SocketAddr>,
-    /// Look-ups under way, and when the last one began.
+    /// The number of lookups in progress. `began` is the start of the latest one.
     running: u8,
     began: Option<Instant>,
-    /// Why the name is not found at the moment.
+    /// Why the name currently fails to resolve.
     trouble: Option<String>,
 }
 
@@ -43,7 +43,7 @@ impl Address {
         Arc::new(Self { address: address.into(), name: watch::Sender::default() })
     }
 
-    /// The socket addresses to be tried, the one that worked last first.
+    /// Returns the socket addresses to try, starting with the one that worked last.
     pub async fn look_up(self: &Arc<Self>) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = self.address.parse() {
             return Ok(vec![address]);
@@ -54,7 +54,7 @@ impl Address {
         let _ = timeout(patience, answer.changed()).await;
         let name = answer.borrow();
         if name.found.is_empty() {
-            let silent = || "the name server has not answered yet".to_owned();
+            let silent = || "the DNS server has not responded yet".to_owned();
             return Err(io::Error::other(name.trouble.clone().unwrap_or_else(silent)));
         }
         let mut found = name.found.clone();
@@ -69,7 +69,7 @@ impl Address {
         });
     }
 
-    /// In a thread of its own: no end of the runtime waits for it.
+    /// Starts a lookup if one is needed. It runs on its own thread, so that the runtime's shutdown does not wait for it.
     fn begin(self: &Arc<Self>) {
         let mut wanted = false;
         self.name.send_if_modified(|name| {
@@ -98,7 +98,7 @@ impl Address {
     fn answered(&self, found: io::Result<Vec<SocketAddr>>, took: Duration) {
         let trouble = match &found {
             Err(error) => Some(error.to_string()),
-            Ok(_) if took >= LOOK_UP => Some("a name server answers late or never".to_owned()),
+            Ok(_) if took >= LOOK_UP => Some("a DNS server is slow or does not respond".to_owned()),
             Ok(_) => None,
         };
         let mut news = false;
@@ -111,7 +111,7 @@ impl Address {
             name.trouble.clone_from(&trouble);
         });
         if let Some(reason) = trouble.filter(|_| news) {
-            tracing::warn!(address = %self.address, reason, "the name of a member is hard to look up");
+            tracing::warn!(address = %self.address, reason, "the DNS lookup of a member's address failed or was slow");
         }
     }
 }
@@ -124,8 +124,8 @@ mod tests {
     async fn what_was_found_before_is_used_while_a_name_server_is_silent() {
         let place = Address::new("name.invalid:1");
         place.name.send_modify(|name| (name.running, name.began) = (LOOK_UPS_MAX, None));
-        assert!(place.look_up().await.unwrap_err().to_string().contains("not answered yet"));
-        // Later than anybody has waited for it.
+        assert!(place.look_up().await.unwrap_err().to_string().contains("not responded yet"));
+        // The result arrives after its caller has given up.
         let (one, two) = ("127.0.0.1:1".parse().unwrap(), "127.0.0.2:1".parse().unwrap());
         place.answered(Ok(vec![one, two]), Duration::from_secs(5));
         place.name.send_modify(|name| name.running = LOOK_UPS_MAX);

@@ -1,4 +1,4 @@
-//! Dialling: all connections of this node to its peers.
+//! The client side of the transport, which owns all outgoing connections from this node to its peers.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -28,31 +28,31 @@ use crate::world::Connection;
 /// A silent connection is closed sooner; this only bounds the wait on a busy one.
 const PING_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Why a request has no answer.
+/// Why a request to a peer got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// Certainly never written to the peer: no effect.
+    /// The request was certainly not sent, so it had no effect.
     #[error("unreachable reason={0}")]
     Unreachable(Arc<str>),
-    /// Too many requests are pending on that connection; never written: no effect.
+    /// Too many requests are pending on the connection. The request was not sent, so it had no effect.
     #[error("overloaded")]
     Overloaded,
-    /// Written, and the connection was lost before the answer: the effect is unknown.
+    /// The request was sent, and the connection was lost before the response. The effect is unknown.
     #[error("connection lost")]
     Lost,
-    /// Written, and no answer before the deadline: the effect is unknown.
+    /// The request was sent, and no response arrived before the deadline. The effect is unknown.
     #[error("timed out")]
     Timeout,
-    /// The peer refused the connection; no effect.
-    #[error("refused: {0}")]
+    /// One side rejected the other in the handshake. The request had no effect.
+    #[error("rejected: {0}")]
     Refused(Reject),
-    /// The peer could not answer; the effect is unknown.
-    #[error("failed there: {0}")]
+    /// The peer reported that it could not handle the request. The effect is unknown.
+    #[error("failed on the peer: {0}")]
     Failed(Arc<str>),
 }
 
 impl CallError {
-    /// False: the request certainly had no effect.
+    /// Returns `true` if the request may have had an effect, and `false` if it certainly had none.
     #[must_use]
     pub fn effect_unknown(&self) -> bool {
         matches!(self, Self::Lost | Self::Timeout | Self::Failed(_))
@@ -81,8 +81,8 @@ struct Peer {
 }
 
 impl Peers {
-    /// Nothing is dialled before it is needed; must be called inside a tokio runtime, where all tasks will run.
-    /// The keyring is that of the [`Server`](super::Server), too.
+    /// Creates a client that dials on demand. Must be called inside a tokio runtime, on which all its tasks will run.
+    /// The [`PeerServer`](super::PeerServer) uses the same keyring.
     #[must_use]
     pub fn new(local: Arc<dyn Local>, keyring: Keyring) -> Self {
         Self(Arc::new(Inner {
@@ -92,8 +92,8 @@ impl Peers {
         }))
     }
 
-    /// Where a member is by the membership; call for every member at start and on every membership change. An existing
-    /// connection to an address that is no longer known is closed.
+    /// Sets a member's address from the membership. Call it for every member at startup and on every membership
+    /// change. An open connection to an address that is no longer known is closed.
     pub fn learn(&self, id: NodeId, member: &Member) {
         let mut known = write(&self.0.known);
         if known.closed {
@@ -111,8 +111,8 @@ impl Peers {
         }
     }
 
-    /// One more place where a known member was said to be: it has moved and says so, or an operator does. It is looked
-    /// for there, too, from now on; open connections stay.
+    /// Adds an alternative address for a known member, announced by the member or given by an operator. Later dials
+    /// try it too. Open connections stay open.
     pub fn told(&self, id: NodeId, address: &str) {
         if let Some(peer) = read(&self.0.known).members.get(&id)
             && peer.whereabouts.told(address)
@@ -121,13 +121,14 @@ impl Peers {
         }
     }
 
-    /// The address at which what is forwarded reaches a member now; `None` without a connection.
+    /// Returns the address of the open forwarding connection to a member, or `None` if there is none.
     #[must_use]
     pub fn at(&self, id: NodeId) -> Option<String> {
         read(&self.0.known).members.get(&id)?.link(Class::Forward).at()
     }
 
-    /// Why a member is not reached, for people; `None` if it is, or was not tried. News try this connection each second.
+    /// Returns a message that explains why a member is unreachable, or `None` if it is reachable or has not been tried.
+    /// Gossip tries this connection every second.
     #[must_use]
     pub fn trouble(&self, id: NodeId) -> Option<String> {
         read(&self.0.known).members.get(&id)?.link(Class::Forward).trouble()
@@ -145,16 +146,16 @@ impl Peers {
         read(&self.0.known).members.is_empty()
     }
 
-    /// Close the connections to a member that is gone.
+    /// Closes the connections to a member that has been removed.
     pub fn forget(&self, id: NodeId) {
         if let Some(peer) = write(&self.0.known).members.remove(&id) {
             peer.links.iter().for_each(|link| link.close());
         }
     }
 
-    /// Send a request to another node's [`Service::forward`](super::Service::forward). `encode` appends the request to
-    /// the out-buffer under a lock (no blocking, no other call into `Peers`); `done` is called exactly once, on a
-    /// connection's task or, if nothing can be sent, before this returns.
+    /// Sends a request to another node's [`PeerService::forward`](super::PeerService::forward). `encode` appends the
+    /// request to the write buffer under a lock, so it must not block or call this client. `done` is called exactly
+    /// once: on a connection's task or, if nothing can be sent, before this returns.
     pub fn forward(
         &self,
         to: NodeId,
@@ -165,8 +166,8 @@ impl Peers {
         self.call(to, Class::Forward, Kind::Forward, deadline, encode, Box::new(done));
     }
 
-    /// As [`forward`](Self::forward), for callers that wait. The request is queued by the call itself, not by the
-    /// first poll; dropping the future does not take it back.
+    /// Like [`forward`](Self::forward), but returns a future. The request is queued by the call itself, not by the
+    /// first poll, and dropping the future does not cancel it.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -183,13 +184,13 @@ impl Peers {
         encode: impl FnOnce(&mut Vec<u8>),
     ) -> Answer {
         let (sender, receiver) = oneshot::channel();
-        // Who dropped the future does not want the answer.
+        // If the future was dropped, the response is not needed.
         let done = Box::new(move |answer| drop(sender.send(answer)));
         self.call(to, class, kind, deadline, encode, done);
         Answer(receiver)
     }
 
-    /// Say something that wants no answer. False: there is no open connection to say it on. True promises nothing.
+    /// Queues a message that has no response. Returns `false` if no connection is open. `true` does not guarantee delivery.
     pub(super) fn tell(
         &self,
         to: NodeId,
@@ -243,7 +244,7 @@ impl Peers {
         read(&self.0.known).members.get(&id)?.links.iter().filter_map(|link| link.counters.round_trip()).min()
     }
 
-    /// A connection of its own, for a snapshot.
+    /// Opens a dedicated connection for one snapshot.
     pub(super) async fn dial_snapshot(
         &self,
         to: NodeId,
@@ -264,13 +265,13 @@ impl Peers {
         read(&self.0.known).members.get(&id).map(|peer| peer.whereabouts.clone())
     }
 
-    /// Whether the member was last reached as a build that knows no levels of the log.
+    /// Returns whether the member, when last dialed, ran a version that has no feature levels.
     #[must_use]
     pub fn is_older(&self, id: NodeId) -> bool {
         self.whereabouts(id).is_some_and(|member| member.is_older())
     }
 
-    /// Resolves when another process than the one that said this hello has been greeted as the same member.
+    /// Resolves when a process other than the sender of `hello` has completed a handshake as the same member.
     pub(super) async fn replaced(&self, hello: &Hello) {
         match self.whereabouts(hello.from) {
             Some(member) => member.replaced(hello.process).await,
@@ -290,7 +291,7 @@ impl Peers {
         tried.reduce(|some, works| some || works)
     }
 
-    /// What went to and came from each peer, by class of connection.
+    /// Returns the traffic counters for each peer and connection class.
     #[must_use]
     pub fn traffic(&self) -> Vec<(NodeId, Class, Traffic)> {
         let known = read(&self.0.known);
@@ -301,7 +302,7 @@ impl Peers {
         known.members.iter().flat_map(of_peer).collect()
     }
 
-    /// Fail everything pending, close every connection; later calls are [`CallError::Unreachable`].
+    /// Fails all pending requests and closes all connections. Later calls fail with [`CallError::Unreachable`].
     pub fn close(&self) {
         let mut known = write(&self.0.known);
         known.closed = true;
@@ -325,7 +326,7 @@ impl Peer {
     }
 }
 
-/// A future of the answer to a request that is already queued.
+/// A future of the response to a request that is already queued.
 #[must_use]
 pub struct Answer(oneshot::Receiver<Result<Bytes, CallError>>);
 
@@ -333,7 +334,7 @@ impl Future for Answer {
     type Output = Result<Bytes, CallError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        // The runtime is gone if nobody will answer.
+        // The callback is dropped unused only if the runtime has shut down.
         Pin::new(&mut self.0).poll(cx).map(|answer| answer.unwrap_or(Err(CallError::Lost)))
     }
 }

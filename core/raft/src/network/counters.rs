@@ -1,4 +1,4 @@
-//! Figures of connections for the metrics page.
+//! Counts the traffic on peer connections, for metrics.
 
 use std::io;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::out::lock;
 
-/// Counted by all who touch a connection, or all connections of a listener.
+/// The counters of one outgoing connection, or of all connections that a listener has accepted.
 #[derive(Debug, Default)]
 pub struct Counters {
     bytes_out: AtomicU64,
@@ -31,9 +31,9 @@ pub struct Traffic {
     pub bytes_in: u64,
     pub frames_out: u64,
     pub frames_in: u64,
-    /// Connections established, with greetings exchanged.
+    /// Connections that completed the handshake.
     pub connects: u64,
-    /// Requests that had no answer in time.
+    /// Requests that timed out.
     pub timeouts: u64,
     /// The median of the last three pings; zero if the connection is closed or has not been measured yet.
     pub round_trip: Duration,
@@ -71,7 +71,7 @@ impl Counters {
         Some(pings[1])
     }
 
-    /// Received and sent.
+    /// Returns the bytes received and the bytes sent.
     pub fn bytes(&self) -> (u64, u64) {
         (self.bytes_in.load(Relaxed), self.bytes_out.load(Relaxed))
     }
@@ -89,7 +89,7 @@ impl Counters {
     }
 }
 
-/// One half of a stream, its bytes counted as they pass.
+/// Wraps one half of a stream, and counts the bytes that pass through it.
 pub struct Counted<T> {
     inner: T,
     counters: Arc<Counters>,

@@ -1,7 +1,7 @@
-//! From where a member was said to be to a connection on which both sides have greeted.
+//! Dials a member at its known addresses, and runs the client side of the handshake.
 //!
-//! All addresses are tried side by side, each with a short head start before the next, and the first wins on which
-//! that very member greets. Each step has its own time, so that none eats that of the next.
+//! All addresses are tried concurrently, each with a short head start over the next. The first on which the expected
+//! member completes the handshake wins. Each step has its own timeout, so that a slow step does not shorten the next.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,20 +25,21 @@ use super::wire::{FrameReader, Kind};
 use crate::types::NodeId;
 use crate::world::{Connection, Socket};
 
-/// Time for TCP, for TLS, for both greetings, and for what they call for. A path that has just healed is tried again this soon.
+/// The timeout of each step: TCP, TLS, the hello exchange, and its follow-up. A path that has just recovered is retried
+/// within this time.
 const STEP: Duration = Duration::from_millis(1500);
-/// What one address is ahead of the next.
+/// The delay between starting to dial one address and the next.
 pub const HEAD_START: Duration = Duration::from_millis(200);
 
-/// One, and one more if the peer asks.
+/// One hello, and one more if the peer asks for it.
 const GREETINGS_MAX: usize = 2;
 
 #[derive(Debug)]
 pub enum DialError {
     Io(io::Error),
-    /// The peer hung up on us for this reason.
+    /// The peer rejected this node for this reason.
     Refused(Reject),
-    /// We hung up on the peer for this reason.
+    /// This node rejected the peer for this reason.
     Rejected(Reject),
 }
 
@@ -48,14 +49,14 @@ impl From<io::Error> for DialError {
     }
 }
 
-/// A connection, and where it leads.
+/// A connection that has completed the handshake, with the peer's address and process ID.
 pub struct Reached {
     pub reader: FrameReader<Connection>,
     pub place: Arc<Address>,
     pub process: u64,
 }
 
-/// How this node dials.
+/// Opens connections to peers, with this node's identity and credentials.
 pub struct Dial {
     pub local: Arc<dyn Local>,
     pub keyring: Keyring,
@@ -73,7 +74,8 @@ impl Dial {
         }
     }
 
-    /// A refusal counts when the member was found nowhere else. What may pass by itself is why there is no connection.
+    /// Called when all addresses have failed, because only then does a rejection count. Reports the rejections to the
+    /// node, and returns an IO error in preference to a rejection, because it may be transient.
     fn conclude(&self, to: NodeId, failures: Vec<DialError>) -> DialError {
         for failure in &failures {
             if let DialError::Refused(reject) = failure {
@@ -81,7 +83,8 @@ impl Dial {
             }
         }
         let passing = |failure: &DialError| !matches!(failure, DialError::Io(_));
-        let nowhere = || io::Error::new(io::ErrorKind::NotFound, "the name has no address").into();
+        let nowhere =
+            || io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address").into();
         failures.into_iter().min_by_key(passing).unwrap_or_else(nowhere)
     }
 
@@ -104,7 +107,8 @@ impl Dial {
         first(ways).await
     }
 
-    /// By the first of this node's ways that the other knows. Without TLS only where that is allowed, and the other has none.
+    /// Connects with the first authentication method that the peer supports. Falls back to plain TCP only if that is
+    /// allowed and the peer has no TLS.
     pub async fn connect(
         &self,
         place: &Address,
@@ -126,7 +130,7 @@ impl Dial {
         match failure {
             Some(error) => Err(error.into()),
             None if credentials.allows_plain => self.connect_by(&Connector::Plain, place, address).await,
-            None => Err(io::Error::other("this node has no way to dial").into()),
+            None => Err(io::Error::other("this node has no credentials for dialing peers").into()),
         }
     }
 
@@ -143,7 +147,7 @@ impl Dial {
         Ok(FrameReader::new(stream))
     }
 
-    /// Greet and judge who answers.
+    /// Exchanges hellos and validates the peer.
     async fn greet(
         &self,
         reader: &mut FrameReader<Connection>,
@@ -180,7 +184,7 @@ impl Dial {
         Ok(theirs)
     }
 
-    /// Say hello, as often as the peer asks, and hear its.
+    /// Sends this node's hello, again if the peer asks for it, and returns the peer's.
     pub async fn exchange(
         &self,
         reader: &mut FrameReader<Connection>,
@@ -192,7 +196,12 @@ impl Dial {
             let stream = reader.get_mut();
             stream.write_all(&out).await?;
             stream.flush().await?;
-            let closed = || io::Error::new(io::ErrorKind::ConnectionAborted, "closed without a greeting");
+            let closed = || {
+                io::Error::new(
+                    io::ErrorKind::ConnectionAborted,
+                    "the peer closed the connection during the handshake",
+                )
+            };
             let mut frame = reader.next().await?.ok_or_else(closed)?;
             if frame.kind == Kind::Reject && frame.id == FALLBACK {
                 frame = reader.next().await?.ok_or_else(closed)?;
@@ -206,18 +215,19 @@ impl Dial {
                 Opening::Reject(reject) => hang_up(reader.get_mut(), reject).await,
             };
         }
-        Err(io::Error::new(io::ErrorKind::InvalidData, "the peer is never content with our greeting").into())
+        Err(io::Error::new(io::ErrorKind::InvalidData, "the peer asked too often to repeat the handshake")
+            .into())
     }
 
     async fn within_step<T>(&self, step: impl Future<Output = Result<T, DialError>>) -> Result<T, DialError> {
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no connection in time");
-        // The longest step is a greeting during which the peer runs the check in `twin`.
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out");
+        // The longest step is a hello exchange during which the peer runs the check in `duplicate_process`.
         timeout(self.local.timing().with_round_trips(STEP, 4), step).await.map_err(late)?
     }
 }
 
-/// The first of several ways that leads somewhere. The next one is taken when all before it have failed or their head
-/// start is over.
+/// Returns the first attempt that succeeds, or all failures. The next attempt starts when one fails or when the head
+/// start of the previous one is over.
 pub async fn first<T>(
     mut ways: impl ExactSizeIterator<Item = impl Future<Output = Result<T, Vec<DialError>>>>,
 ) -> Result<T, Vec<DialError>> {

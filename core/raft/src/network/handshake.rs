@@ -1,4 +1,5 @@
-//! From a socket to a stream. Who comes to the wrong port, or with the wrong certificate, is told so, and so is the log.
+//! Negotiates TLS or plain TCP on a new socket. A client that uses the wrong port or certificate is told why it was
+//! rejected, and the rejection is logged.
 
 use std::io;
 use std::net::IpAddr;
@@ -16,11 +17,11 @@ use super::keyring::{Keyring, Revocation};
 use super::seldom::Seldom;
 use super::stream::Stream;
 
-/// How long, and for how many bytes, somebody who was turned away may go on sending.
+/// For how long, and for how many bytes, a rejected client's input is drained before the socket is closed.
 const LINGER: (Duration, u64) = (Duration::from_secs(1), 4 << 20);
 
-const FOR_PEERS: &str = "this is a port for peers: use the one for clients, 7070 if nobody has changed it";
-const FOR_TLS: &str = "this port speaks TLS: write https://";
+const FOR_PEERS: &str = "this is the peer port: use the client port, which is 7070 by default";
+const FOR_TLS: &str = "this port requires TLS: use https://";
 
 /// Turns accepted sockets into streams.
 #[derive(Clone, Default)]
@@ -50,57 +51,61 @@ impl Acceptor {
         !self.keyring.now().servers.is_empty()
     }
 
-    /// For a connection that shall end when its certificate is revoked; `None` if that cannot happen.
+    /// Returns a future that resolves when the stream's certificate is revoked, or `None` if that cannot happen.
     #[must_use]
     pub fn revocation(&self, stream: &Stream) -> Option<Revocation> {
         self.keyring.revocation(stream)
     }
 
-    /// Sets `TCP_NODELAY` and shakes hands. Bounded by nothing: put a timeout around it.
+    /// Sets `TCP_NODELAY` and negotiates TLS if it is configured. It has no timeout, so the caller must add one.
     ///
     /// # Errors
-    /// If the client speaks something else, or its certificate is missing or not accepted.
+    /// If the client uses another protocol, or its certificate is missing or not accepted.
     pub async fn accept(&self, tcp: TcpStream) -> io::Result<Stream> {
         tcp.set_nodelay(true)?;
         if !self.is_tls() && !self.is_for_peers {
             return Ok(Stream::Plain(tcp));
         }
-        // Boxed: each plain connection would carry the room for it.
+        // Boxed, because otherwise the future of every plain connection would be this large.
         Box::pin(self.examine(tcp)).await
     }
 
     async fn examine(&self, tcp: TcpStream) -> io::Result<Stream> {
         let from = tcp.peer_addr()?.ip();
-        // The third byte of a greeting is 0.
+        // The third byte of a hello frame is 0, so a hello is not mistaken for TLS.
         let mut first = [0; 3];
         tcp.peek(&mut first).await?;
         let advice = Some(if self.is_for_peers { FOR_PEERS } else { FOR_TLS });
         let (credentials, speaks_tls) = (self.keyring.now(), matches!(first, [0x16, 3, 1..=4]));
         let (tcp, reason, advice) = match &credentials.servers[..] {
-            _ if first.iter().all(u8::is_ascii_uppercase) => (tcp, "it speaks plain HTTP".to_owned(), advice),
+            _ if first.iter().all(u8::is_ascii_uppercase) => {
+                (tcp, "the client sent plain HTTP".to_owned(), advice)
+            }
             [] if speaks_tls && self.is_for_peers => (
                 tcp,
-                "it has a peer secret or certificates, and this node has neither: it speaks TLS".to_owned(),
+                "the other node uses TLS with a peer secret or certificates, and this node has neither"
+                    .to_owned(),
                 advice,
             ),
-            [] if speaks_tls => (tcp, "it speaks TLS, and this port does not".to_owned(), advice),
+            [] if speaks_tls => (tcp, "the client uses TLS, and this port does not".to_owned(), advice),
             _ if credentials.allows_plain && !speaks_tls => return Ok(Stream::Plain(tcp)),
             servers => match shake(servers, tcp).await? {
                 Ok(stream) => return Ok(stream),
                 Err((tcp, reason)) => (tcp, reason, None),
             },
         };
-        // Dates and numbers are the stranger's choice, and make no new reason.
+        // The remote side controls the dates and numbers in a reason, so they must not defeat the throttling.
         if self.refused.is_news((from, reason.replace(char::is_numeric, ""))) {
-            let port = if self.is_for_peers { "peers" } else { "clients" };
-            tracing::warn!(%from, "a connection to the port for {port} was refused: {reason}");
+            let port = if self.is_for_peers { "peer" } else { "client" };
+            tracing::warn!(%from, "rejected a connection to the {port} port: {reason}");
         }
         let _ = tokio::time::timeout(LINGER.0, turn_away(tcp, advice)).await;
         Err(io::Error::new(io::ErrorKind::InvalidData, reason))
     }
 }
 
-/// By the configuration that the other side asks for. One that is refused comes back, with the reason.
+/// Runs the TLS handshake with the configuration that matches the client's ALPN protocols. If the client is rejected,
+/// returns the socket and the reason.
 async fn shake(
     servers: &[Arc<ServerConfig>],
     tcp: TcpStream,
@@ -109,7 +114,7 @@ async fn shake(
         Some(tcp) if error.kind() == io::ErrorKind::InvalidData => {
             Ok(Err((tcp, reason.map_or_else(|| in_words(&error), str::to_owned))))
         }
-        // A balancer that looks whether the port is open.
+        // For example, a load balancer that only checks whether the port is open.
         _ => Err(error),
     };
     let mut begun = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp);
@@ -122,9 +127,11 @@ async fn shake(
         |protocols: &[Vec<u8>]| protocols.iter().any(|it| it.starts_with(Secret::PROTOCOL.as_bytes()));
     let found = servers.iter().find(|server| server.alpn_protocols.iter().any(|it| asked.contains(it)));
     let reason = match found {
-        None if is_of_secret(&asked) => Some("it has a secret that this node has not"),
+        None if is_of_secret(&asked) => {
+            Some("the other node uses a peer secret that this node does not have")
+        }
         None if is_of_secret(&servers[0].alpn_protocols) => {
-            Some("it has no secret, and this node asks for one")
+            Some("the other side has no peer secret, and this node requires one")
         }
         _ => None,
     };
@@ -134,22 +141,23 @@ async fn shake(
     }
 }
 
-/// Why a connection has failed, for people.
+/// Describes a connection error for operators.
 pub(super) fn in_words(error: &io::Error) -> String {
     match Refusal::of(error) {
         Some(refusal) => refusal.to_string(),
         None if error.kind() == io::ErrorKind::ConnectionRefused => {
-            "connection refused: it is down, or listens at another address".to_owned()
+            "connection refused: the member is down, or listens on another address".to_owned()
         }
         None => error.to_string(),
     }
 }
 
-/// To close with bytes unread would reset the connection, and the other side would lose the advice or the alert.
+/// Sends the advice, if any, and drains the socket. Closing with unread bytes would reset the connection, and the
+/// client would lose the advice or the TLS alert.
 async fn turn_away(mut tcp: TcpStream, advice: Option<&str>) -> io::Result<u64> {
     if let Some(advice) = advice {
         let body = format!(
-            r#"{{"type":"/problems/invalid_argument","title":"The wrong port","status":400,"code":"invalid_argument","retry":"other_node","effect":"none","detail":"{advice}","wrong_port":true}}"#
+            r#"{{"type":"/problems/invalid_argument","title":"Wrong port","status":400,"code":"invalid_argument","retry":"other_node","effect":"none","detail":"{advice}","wrong_port":true}}"#
         );
         let head = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\ncache-control: no-store\r\nconnection: close";
         tcp.write_all(format!("{head}\r\ncontent-length: {}\r\n\r\n{body}\n", body.len() + 1).as_bytes())
@@ -167,10 +175,11 @@ pub enum Connector {
     Secret(TlsConnector),
 }
 
-/// Why another way may work where one has failed.
+/// Why a connection attempt failed, in the cases where another authentication method may work.
 pub(super) enum Declined {
+    /// The peer does not use TLS.
     Tls,
-    /// It speaks TLS, but not so. In words.
+    /// The peer uses TLS, but not with this method. The text is for operators.
     ThisWay(&'static str),
 }
 
@@ -185,10 +194,10 @@ impl Connector {
         Self::Certificates(config.into())
     }
 
-    /// `None`: the other side knows this way, and it has failed.
+    /// Returns why another method may work, or `None` if the peer supports this method and the attempt failed.
     pub(super) fn declined(&self, error: &io::Error) -> Option<Declined> {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
-        // Earlier versions hang up on what is no greeting.
+        // Earlier versions close the connection on anything that is not a hello.
         if Refusal::of(error) == Some(Refusal::NoTls)
             || matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
         {
@@ -200,14 +209,16 @@ impl Connector {
             return None;
         };
         Some(Declined::ThisWay(match self {
-            Self::Secret(_) => "it has none of this node's secrets: compare the files of --peer-secret-file",
+            Self::Secret(_) => {
+                "the peer has none of this node's secrets: compare --peer-secret-file on both nodes"
+            }
             _ => {
-                "it takes no certificates, or none of this kind: does it have a --peer-secret-file in their place?"
+                "the peer does not accept certificates, or not of this kind: check whether it uses --peer-secret-file instead"
             }
         }))
     }
 
-    /// Sets `TCP_NODELAY` and shakes hands with what was dialled as `address` (`host:port`). Put a timeout around it.
+    /// Sets `TCP_NODELAY` and negotiates TLS with the server dialed as `address` (`host:port`). The caller must add a timeout.
     ///
     /// # Errors
     /// If the server does not speak TLS, or its certificate is not accepted for that host.
@@ -216,7 +227,7 @@ impl Connector {
         let (connector, host) = match self {
             Self::Plain => return Ok(Stream::Plain(tcp)),
             Self::Certificates(connector) => (connector, host(address)),
-            // It is neither sent nor compared.
+            // With a peer secret, the server name is neither sent nor verified.
             Self::Secret(connector) => (connector, "peer"),
         };
         let name = ServerName::try_from(host.to_owned())
@@ -225,7 +236,7 @@ impl Connector {
     }
 }
 
-/// Without the port, and without the brackets of IPv6.
+/// Returns the host part of an address, without the brackets of an IPv6 address.
 fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host)

@@ -1,4 +1,4 @@
-//! What two peers tell each other before anything else.
+//! The hello message, which both peers send first on every connection.
 
 use std::io;
 
@@ -10,13 +10,13 @@ use super::wire::{Frame, Kind, put_frame};
 use crate::codec::{self, Input, Malformed};
 use crate::types::{NodeId, Vote};
 
-/// Version of the peer protocol this build speaks. A peer may speak an older one, never a newer one: the newer
-/// side of a pair adapts. Version 2 is spoken from level 2 of the log on, so that no build meets it that would not know what
-/// its entries mean ([`version`]). Version 3 adds the epoch to the greeting, and only a restored cluster at level 7 speaks it.
+/// The newest peer protocol version that this build supports. A peer may use an older one, but never a newer one:
+/// the newer side adapts. Version 2 is used from feature level 2 on, to keep out builds that cannot apply its entries
+/// ([`version`]). Version 3 adds the epoch to the hello, and only a restored cluster at feature level 7 uses it.
 pub const PROTOCOL: u16 = 3;
 const WITH_EPOCH: u16 = 3;
 
-/// What a node speaks whose log is at this level, and that greets with this epoch.
+/// Returns the protocol version for a node at this feature level and with this epoch.
 #[must_use]
 pub fn version(level: Level, epoch: Option<Epoch>) -> u16 {
     match epoch {
@@ -29,14 +29,14 @@ pub fn version(level: Level, epoch: Option<Epoch>) -> u16 {
 /// First bytes of every connection.
 const MAGIC: [u8; 8] = *b"coraclep";
 
-/// What a connection is for; one of each to every peer, as needed.
+/// The purpose of a connection. A node opens one of each class to every peer, on demand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
     /// Log entries, pipelined.
     Append,
-    /// Heartbeats, votes, leadership transfer: never behind bulk.
+    /// Heartbeats, votes and leadership transfers, which must never queue behind bulk data.
     Control,
-    /// What edges forward to the leader.
+    /// Requests that a node forwards to the leader, and queries between members.
     Forward,
     /// One snapshot, then closed.
     Snapshot,
@@ -66,10 +66,10 @@ impl Class {
     }
 }
 
-/// What a node says of itself, at this moment.
+/// The current values with which this node fills in a [`Hello`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Greeting {
-    /// What it speaks now.
+    /// The protocol version that it currently uses.
     pub version: u16,
     pub cluster: u128,
     pub id: NodeId,
@@ -77,28 +77,28 @@ pub struct Greeting {
     pub last_log: u64,
     /// The durable vote.
     pub vote: Vote,
-    /// A random number of this process, never 0.
+    /// A random ID of this process, never 0.
     pub process: u64,
-    /// Of a restored cluster, once it has begun. Two restores with the same arguments differ only in this.
+    /// The epoch of a restored cluster, once it has begun. Two restores with the same arguments differ only in this.
     pub epoch: Option<Epoch>,
 }
 
-/// A greeting on a connection.
+/// The message with which a node identifies itself on a new connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hello {
-    /// Version the sender speaks; the connection uses the lower of both.
+    /// The sender's protocol version. The connection uses the lower of the two.
     pub version: u16,
     pub cluster: u128,
     pub from: NodeId,
-    /// Whom the sender believes to reach.
+    /// The node that the sender expects to reach.
     pub to: NodeId,
     pub class: Class,
     /// Index of the last durable entry of the sender; 0 if its log is empty.
     pub last_log: u64,
     pub vote: Vote,
-    /// The process that greets. 0: an older build, or somebody who only asks who lives here.
+    /// The sender's process ID. 0 means an older version, or a probe that only checks which process is listening.
     pub process: u64,
-    /// See [`Greeting::epoch`].
+    /// See [`LocalInfo::epoch`].
     pub epoch: Option<Epoch>,
 }
 
@@ -123,14 +123,14 @@ impl Hello {
             }
         };
         // Older builds write 0 as the id of this frame and do not read it.
-        put_frame(out, Kind::Hello, self.process, put).expect("small");
+        put_frame(out, Kind::Hello, self.process, put).expect("a hello fits in a frame");
     }
 
-    /// Magic and version come first for ever; of a version newer than ours nothing else is read.
+    /// Every version starts with the magic and the version number. For a newer version, nothing else is read.
     fn read(process: u64, body: &[u8]) -> Result<Result<Self, Reject>, Malformed> {
         let mut input = Input(body);
         if input.bytes(MAGIC.len())? != MAGIC {
-            return Err(Malformed("not a peer of this kind"));
+            return Err(Malformed("not a Coracle peer"));
         }
         let version = u16::from_le_bytes([input.u8()?, input.u8()?]);
         if version > PROTOCOL {
@@ -158,7 +158,7 @@ impl Hello {
         Ok(Ok(hello))
     }
 
-    /// All that can be judged without knowing the history of the peer.
+    /// Checks the cluster, the epoch and the recipient, which needs no knowledge of the peer's history.
     pub(super) fn check(&self, us: &Greeting) -> Result<(), Reject> {
         if self.cluster != us.cluster || self.epoch.zip(us.epoch).is_some_and(|(theirs, ours)| theirs != ours)
         {
@@ -171,12 +171,12 @@ impl Hello {
     }
 }
 
-/// The first frame of a peer.
+/// The meaning of the first frame that a peer sends.
 pub(super) enum Opening {
     Hello(Hello),
-    /// The peer hangs up on us.
+    /// The peer has rejected this node.
     Rejected(Reject),
-    /// We have to hang up on the peer.
+    /// This node must reject the peer.
     Reject(Reject),
 }
 
@@ -188,7 +188,7 @@ impl Opening {
                 Err(reject) => Self::Reject(reject),
             },
             Kind::Reject => Self::Rejected(Reject::read(&frame.body)?),
-            _ => return Err(Malformed("no greeting").into()),
+            _ => return Err(Malformed("the first frame is not a hello").into()),
         })
     }
 }

@@ -1,6 +1,7 @@
-//! What a port shows and whom it believes, replaced as a whole while it runs.
+//! Holds the TLS credentials of a port: its own certificates and the ones it trusts. They can be replaced at run time.
 //!
-//! A handshake uses what is there when it begins. Connections outlive that, unless their certificate is revoked.
+//! A handshake uses the credentials that are current when it begins. Open connections are not affected by a
+//! replacement, unless their certificate is revoked.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,9 +16,9 @@ use tokio::sync::watch;
 use super::handshake::Connector;
 use super::stream::Stream;
 
-/// The ways in which the two sides of a connection may prove who they are. The default has none, and is plain.
+/// The methods by which the two sides of a connection may authenticate. The default has none, and uses plain TCP.
 pub struct Credentials {
-    /// The first that has a protocol which is asked for answers, or else the very first.
+    /// The first configuration that matches an ALPN protocol of the client is used, or else the first of all.
     pub(super) servers: Vec<Arc<ServerConfig>>,
     /// Tried in this order.
     pub(super) connectors: Vec<Connector>,
@@ -38,10 +39,10 @@ impl Credentials {
     }
 }
 
-/// Ready when the certificate of the other side has been revoked.
+/// A future that resolves when the remote side's certificate is revoked.
 pub type Revocation = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
-/// See the module. Clones share it.
+/// A handle to the current, replaceable [`TlsCredentials`] of a port. Clones share them.
 #[derive(Clone, Default)]
 pub struct Keyring(watch::Sender<Arc<Credentials>>);
 
@@ -66,20 +67,20 @@ impl Keyring {
         self.0.borrow().clone()
     }
 
-    /// `None` if it cannot come: there is no certificate, or no list.
+    /// Returns `None` if revocation is impossible, because there is no certificate or no revocation list.
     pub(super) fn revocation(&self, stream: &Stream) -> Option<Revocation> {
         let Stream::Tls(tls) = stream else { return None };
         let shown =
             tls.get_ref().1.peer_certificates().filter(|_| !self.now().revoked.is_without_lists())?.to_vec();
         let mut changes = self.0.subscribe();
         Some(Box::pin(async move {
-            // The first look is for a list that came during the handshake.
+            // The first check covers a list that was loaded during the handshake.
             while !changes.borrow_and_update().revoked.any(&shown) {
                 if changes.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             }
-            tracing::warn!("a connection is closed: its certificate is revoked");
+            tracing::warn!("closing a connection because its certificate has been revoked");
         }))
     }
 
@@ -88,7 +89,7 @@ impl Keyring {
     }
 }
 
-/// A connection between peers, of which nothing more is read once it is revoked. That ends it.
+/// A peer connection whose reads fail once the certificate is revoked, which closes it.
 pub(super) struct Revocable {
     stream: Stream,
     revocation: Option<Revocation>,

@@ -1,8 +1,9 @@
-//! One connection to one peer for one class of traffic, and the requests that ride on it.
+//! One outgoing connection to one peer for one class of traffic, and the requests that are multiplexed on it.
 //!
-//! A task exists only while there is a connection or one being made; the first request starts it. It reads, writes
-//! and watches the clock for all requests, which are entries of a map and frames in a buffer. A request whose frame
-//! has not been handed to the socket when it fails is [`CallError::Unreachable`]; afterwards nobody knows.
+//! The first request starts a task, which exists only while the connection is open or being opened. That one task
+//! reads, writes and enforces the deadlines of all requests, each of which is a map entry and a frame in a buffer. A
+//! request that fails before its frame reaches the socket is [`CallError::Unreachable`]. After that, its effect is
+//! unknown.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -29,9 +30,9 @@ pub struct Link {
     to: Arc<Whereabouts>,
     class: Class,
     state: Mutex<State>,
-    /// There is something to write.
+    /// Notified when there is something to write.
     wake: Notify,
-    /// There is an earlier deadline.
+    /// Notified when the earliest deadline has changed.
     hurry: Notify,
     pub counters: Arc<Counters>,
 }
@@ -49,7 +50,7 @@ impl Link {
         })
     }
 
-    /// `done` is called exactly once; before this returns if nothing can be sent.
+    /// Queues a request. `done` is called exactly once, and before this returns if nothing can be sent.
     pub fn call(
         self: &Arc<Self>,
         (runtime, dial): (&Handle, &Arc<Dial>),
@@ -86,7 +87,7 @@ impl Link {
         self.wake.notify_one();
     }
 
-    /// Queue a frame that wants no answer; false if the connection is not open.
+    /// Queues a frame that has no response. Returns `false` if the connection is not open.
     pub fn tell(&self, kind: Kind, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
         let mut state = lock(&self.state);
         let open = matches!(state.phase, Phase::Open(..)) && state.admit(Instant::now()).is_ok();
@@ -99,7 +100,7 @@ impl Link {
         true
     }
 
-    /// The peer may be found elsewhere: dial anew, unless it was reached where it still is.
+    /// Called when the peer's addresses have changed. Reconnects, unless the connected address is still one of them.
     pub fn redirect(&self) {
         let mut state = lock(&self.state);
         match &state.phase {
@@ -119,7 +120,7 @@ impl Link {
         }
     }
 
-    /// Where its open connection leads.
+    /// Returns the address of the open connection, if there is one.
     pub fn at(&self) -> Option<String> {
         match &lock(&self.state).phase {
             Phase::Open(_, place) => Some(place.address.to_string()),
@@ -127,20 +128,20 @@ impl Link {
         }
     }
 
-    /// Why it is not open, for people.
+    /// Returns a message that explains why the connection is not open.
     pub fn trouble(&self) -> Option<String> {
         lock(&self.state).trouble.as_ref().map(|error| match error {
             CallError::Unreachable(reason) => reason.to_string(),
-            // These are worded for who is refused, which may be either side.
+            // These messages are worded for the rejected node, which may be either side here.
             CallError::Refused(Reject::Removed | Reject::RolledBack { .. } | Reject::Twin { .. }) => {
-                "one of us refuses the data directory of the other".to_owned()
+                "one of the two nodes rejects the other's data directory; see the logs of both".to_owned()
             }
             CallError::Refused(reject) => reject.to_string(),
             other => other.to_string(),
         })
     }
 
-    /// `None`: not tried.
+    /// Returns whether the connection is open, or `None` if that is not known yet.
     pub fn works(&self) -> Option<bool> {
         match lock(&self.state).phase {
             Phase::Open(..) => Some(true),
@@ -164,7 +165,7 @@ impl Link {
         }
     }
 
-    /// Connect, then exchange frames until it ends.
+    /// Connects, then exchanges frames until the connection ends.
     async fn converse(&self, dial: &Dial, stop: &Arc<Notify>) -> CallError {
         let Reached { reader, place, process } = match dial.dial(&self.to, self.class).await {
             Ok(reached) => reached,
@@ -218,7 +219,7 @@ impl Link {
     }
 
     fn receive(&self, frame: Frame) {
-        // An answer after its deadline finds nobody, and a pong has come for nobody.
+        // A response after its deadline has no pending request, and neither has the pong to a keep-alive ping.
         let pending = lock(&self.state).pending.remove(&frame.id);
         let Some(pending) = pending else { return };
         (pending.done)(match frame.kind {
@@ -227,7 +228,7 @@ impl Link {
         });
     }
 
-    /// Expire requests; return when the peer has fallen silent.
+    /// Expires overdue requests and pings a quiet peer. Returns when the peer has stopped responding.
     async fn watch(&self) -> CallError {
         loop {
             let due = match lock(&self.state).tick(Instant::now(), self.counters.bytes()) {

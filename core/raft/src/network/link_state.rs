@@ -1,4 +1,4 @@
-//! What a connection to a peer has to remember: its phase, its requests, and when it last showed life.
+//! The state of one outgoing peer connection: its phase, its pending requests, and when the peer was last heard.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,34 +13,34 @@ use super::client::CallError;
 use super::wire::{Kind, put_frame, retain_frames};
 use crate::timing::Timing;
 
-/// Requests without an answer.
+/// The limit on requests that are waiting for a response.
 const PENDING_MAX: usize = 8192;
-/// Bytes not yet written; one request above it is taken.
+/// The limit on unwritten bytes. The last accepted request may exceed it.
 const BUFFER_MAX: usize = 32 << 20;
-/// A peer that owes answers and says nothing for so long is pinged.
+/// A peer that is silent for this long while requests are pending is pinged.
 const QUIET: Duration = Duration::from_millis(500);
 /// A connection without requests is pinged this often, which keeps it open.
 const IDLE: Duration = Duration::from_secs(15);
-/// A ping unanswered for so long: the connection is dead…
+/// A connection is considered dead when a ping is unanswered for this long.
 const STALL: Duration = Duration::from_millis(1500);
-/// …unless so much was sent before it that the slowest link worth having is still busy.
+/// The ping timeout is extended by the time that the data sent before the ping takes at this rate.
 const SLOWEST_BYTES_PER_SECOND: u64 = 1_000_000;
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// After a rejection, which does not heal by itself.
+/// The backoff after a rejection, which is not a transient error.
 const BACKOFF_REJECTED: Duration = Duration::from_secs(2);
 
 pub type Done = Box<dyn FnOnce(Result<Bytes, CallError>) + Send>;
 
-/// A request on its way.
+/// A request that is waiting for its response.
 pub struct Pending {
     pub deadline: Instant,
     pub done: Done,
 }
 
-/// What the clock brings.
+/// The result of checking a connection's timers.
 pub struct Due {
-    /// When to look again.
+    /// When to check again.
     pub next: Instant,
     /// A ping was queued.
     pub ping: bool,
@@ -49,10 +49,10 @@ pub struct Due {
 
 pub enum Phase {
     Idle,
-    /// Requests gather.
+    /// Requests are queued until the connection opens.
     Connecting(Arc<Notify>),
     Open(Arc<Notify>, Arc<Address>),
-    /// Requests fail at once, until then.
+    /// Requests fail immediately until the backoff ends.
     Down {
         until: Instant,
         error: CallError,
@@ -64,19 +64,19 @@ pub struct State {
     pub phase: Phase,
     pub buffer: Vec<u8>,
     pub next: u64,
-    /// Requests below this were handed to the socket.
+    /// Requests with a lower ID have been handed to the socket.
     pub taken: u64,
     pub pending: BTreeMap<u64, Pending>,
-    /// No deadline is before this.
+    /// No pending request has an earlier deadline.
     pub earliest: Instant,
-    /// When the peer was last seen to have said anything, and the bytes received and sent by then.
+    /// When data from the peer was last noticed. `heard_at` has the bytes received and sent by then.
     heard: Instant,
     heard_at: (u64, u64),
     pinged: Option<Instant>,
     /// How long a ping may go unanswered.
     stall: Duration,
     failures: u32,
-    /// Why the last connection ended or was never made, until one is open again.
+    /// Why the last connection ended or failed to open. Cleared when one opens.
     pub trouble: Option<CallError>,
 }
 
@@ -110,7 +110,7 @@ impl State {
         }
     }
 
-    /// False if the connection is no longer wanted.
+    /// Marks the connection as open. Returns `false` if it is no longer wanted.
     pub fn opened(&mut self, stop: &Arc<Notify>, place: &Arc<Address>, bytes: (u64, u64)) -> bool {
         if !matches!(&self.phase, Phase::Connecting(current) if Arc::ptr_eq(current, stop)) {
             return false;
@@ -122,7 +122,7 @@ impl State {
         true
     }
 
-    /// All that is pending fails; so will new requests, for a while.
+    /// Ends the connection and returns all pending requests with their errors. New requests fail during the backoff.
     pub fn end(&mut self, stop: &Arc<Notify>, error: &CallError) -> Vec<(Pending, CallError)> {
         let now = Instant::now();
         match &self.phase {
@@ -147,9 +147,9 @@ impl State {
             .collect()
     }
 
-    /// What is due at `now`, with so many bytes received and sent.
+    /// Expires requests and queues a ping if needed. `bytes` has the totals received and sent.
     ///
-    /// An error ends the connection: the peer has fallen silent.
+    /// An error means that the peer has stopped responding, and ends the connection.
     pub fn tick(&mut self, now: Instant, bytes: (u64, u64)) -> Result<Due, CallError> {
         let expired = if now >= self.earliest { self.expire(now) } else { Vec::new() };
         let next = if self.pending.is_empty() { now + IDLE } else { self.earliest };
@@ -164,7 +164,7 @@ impl State {
         let look = match self.pinged {
             None if now < self.heard + patience => self.heard + patience,
             None => {
-                put_frame(&mut self.buffer, Kind::Ping, 0, |_| {}).expect("empty");
+                put_frame(&mut self.buffer, Kind::Ping, 0, |_| {}).expect("an empty body fits in a frame");
                 self.pinged = Some(now);
                 ping = true;
                 now + self.stall
@@ -173,7 +173,7 @@ impl State {
                 let busy = (bytes.1 - self.heard_at.1) * 1_000_000 / SLOWEST_BYTES_PER_SECOND;
                 let dead = at + self.stall + Duration::from_micros(busy);
                 if now >= dead {
-                    return Err(CallError::Unreachable("the peer has fallen silent".into()));
+                    return Err(CallError::Unreachable("the peer stopped responding".into()));
                 }
                 dead
             }
@@ -209,7 +209,7 @@ impl State {
 mod tests {
     use super::*;
 
-    /// An open connection since that moment, and requests on it with deadlines after so many seconds.
+    /// Returns an open connection and the time it opened. Its requests have these deadlines, in seconds from then.
     fn open(deadlines: &[u64]) -> (State, Instant) {
         let (mut state, stop) = (State::new(Timing::DEFAULT), Arc::new(Notify::new()));
         state.phase = Phase::Connecting(stop.clone());
@@ -223,7 +223,7 @@ mod tests {
         (state, now)
     }
 
-    /// Longer on its way than a dead peer is given; nothing is heard meanwhile.
+    /// Sending takes longer than the ping timeout, and nothing is received in the meantime.
     #[test]
     fn a_slow_wire_is_not_taken_for_dead() {
         for (sent, busy) in [(0, 0), (2_500_000, 2500)] {
@@ -236,7 +236,7 @@ mod tests {
         }
         let (mut state, began) = open(&[60]);
         assert!(state.tick(began + QUIET, (0, 0)).unwrap().ping);
-        assert!(state.tick(began + 2 * STALL, (1, 0)).is_ok(), "it has said something");
+        assert!(state.tick(began + 2 * STALL, (1, 0)).is_ok(), "the peer has sent data");
     }
 
     #[test]

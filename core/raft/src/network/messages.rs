@@ -1,4 +1,4 @@
-//! The bodies of Raft's RPCs. Decoding slices the frame: the commands of an append share its buffer.
+//! Encodes and decodes the bodies of Raft's RPCs. The decoded commands of an append share the frame's buffer.
 
 use bytes::{BufMut, Bytes};
 use openraft::raft::{
@@ -9,7 +9,7 @@ use openraft::raft::{
 use crate::codec::{self, Input, Malformed, put_log_id, put_option, put_vote};
 use crate::types::{LogId, SnapshotMeta, Types, Vote};
 
-/// Length, kind, log id.
+/// The smallest encoded entry in bytes: length, kind and log ID.
 const ENTRY_MIN: usize = 4 + 1 + 16;
 
 fn log_id(input: &mut Input<'_>) -> Result<Option<LogId>, Malformed> {
@@ -163,13 +163,13 @@ pub fn transfer_response(body: &[u8]) -> Result<TransferLeaderResponse<Types>, M
     Ok(response)
 }
 
-/// What comes before the chunks of a snapshot.
+/// The message that precedes the chunks of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotHead {
-    /// Of the leader that sends it.
+    /// The vote of the sending leader.
     pub vote: Vote,
     pub meta: SnapshotMeta,
-    /// Sum of all chunks.
+    /// The total size of all chunks in bytes.
     pub bytes: u64,
 }
 

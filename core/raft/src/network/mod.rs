@@ -1,17 +1,17 @@
-//! Peers: one listener, framed and pipelined connections, the RPCs of Raft and the forwarding of edges.
+//! The peer transport: one listener and framed, pipelined connections between members.
 //!
-//! ③ carries forwarded proposals and read barriers to the leader, ④ carries log entries to the followers.
+//! It carries Raft's RPCs, and the proposals and read-index queries that followers forward to the leader.
 //!
-//! - [`Peers`] dials: one connection per peer and [`Class`] of traffic, so that a large append delays no heartbeat.
-//!   It implements openraft's network factory through [`Dialer`].
-//! - [`Server`] listens: it answers with what [`Service`] says, in the order of arrival where order matters.
-//! - Every connection starts with a [`Hello`] from both sides; a [`Reject`] reaches [`Local::refused`].
+//! - [`PeerClient`] dials. It keeps one connection per peer and [`ConnectionClass`], so that a large append never
+//!   delays a heartbeat. [`RaftClientFactory`] adapts it to openraft.
+//! - [`PeerServer`] listens, and passes requests to a [`PeerService`], in order of arrival where that matters.
+//! - Every connection starts with a [`Hello`] from both sides. A [`RejectReason`] goes to [`LocalNode::on_rejected`].
 //!
-//! Invariants: a length is checked before anything is allocated; no task per request; every request has a deadline;
-//! a request that was certainly not written fails as [`CallError::Unreachable`], and as nothing else.
+//! Invariants: lengths are checked before anything is allocated; no task is spawned per request; every request has a
+//! deadline; a request that was certainly not sent fails with an error that says so ([`CallError::effect_unknown`]).
 //!
-//! Not here: what is forwarded (opaque bytes, see `node`), who the members are (told by [`Peers::learn`] and [`Peers::told`]), and any
-//! serialisation of openraft's own.
+//! Forwarded requests are opaque bytes here (see `request::forward`). The node supplies the members through
+//! [`PeerClient::set_member`] and [`PeerClient::add_address`]. openraft's own serialization is not used.
 
 mod address;
 mod client;

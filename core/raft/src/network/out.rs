@@ -1,4 +1,4 @@
-//! The bytes a connection still has to write, shared by everyone who writes to it.
+//! Buffers the outgoing bytes of a connection, and writes them in batches. All writers share the buffer.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,20 +11,20 @@ use super::counters::Counters;
 use super::wire::{Kind, put_frame};
 use crate::gather::{ALL, company};
 
-/// A listener reads no further requests while so many bytes of answers wait to be written.
+/// The server reads no further requests from a connection while more than this many response bytes are unwritten.
 const FULL: usize = 8 << 20;
-/// A buffer that once grew beyond this is not kept.
+/// A buffer that has grown beyond this capacity is freed instead of reused.
 const KEEP: usize = 1 << 20;
-/// A peer that takes nothing for so long is given up.
+/// The connection is closed if one write takes longer than this.
 const WRITE_DEADLINE: Duration = Duration::from_secs(20);
 
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing runs under these locks that could leave them half-changed, but for an encoder that panics.
+    // Only a panicking encoder could leave the data under these locks half-changed.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Write whatever `take` swaps into the empty buffer it is given, until it says that the connection is closed.
-/// Everything that gathered while one write was under way goes out in the next; `waiting` says how much that is.
+/// Writes each batch that `take` swaps into the empty buffer, until `take` returns `false` for a closed connection.
+/// Everything queued during one write goes out in the next. `waiting` returns the number of queued bytes.
 pub async fn drain(
     writer: &mut (impl AsyncWrite + Unpin),
     wake: &Notify,
@@ -55,7 +55,7 @@ pub async fn drain(
     }
 }
 
-/// The answers of a listener's connection.
+/// The unwritten responses of one accepted connection.
 pub struct Out {
     state: Mutex<State>,
     wake: Notify,
@@ -74,7 +74,7 @@ impl Out {
         Arc::new(Self { state: Mutex::default(), wake: Notify::new(), drained: Notify::new(), counters })
     }
 
-    /// Queue a frame; silently nothing if the connection is closed.
+    /// Queues a frame. Does nothing if the connection is closed.
     pub fn put(&self, kind: Kind, id: u64, encode: impl FnOnce(&mut Vec<u8>)) {
         {
             let mut state = lock(&self.state);
@@ -82,15 +82,16 @@ impl Out {
                 return;
             }
             if put_frame(&mut state.buffer, kind, id, encode).is_err() {
-                let reason = |out: &mut Vec<u8>| out.extend_from_slice(b"the answer is too large");
-                put_frame(&mut state.buffer, Kind::Failed, id, reason).expect("small");
+                let reason = |out: &mut Vec<u8>| out.extend_from_slice(b"the response is too large");
+                put_frame(&mut state.buffer, Kind::Failed, id, reason)
+                    .expect("a short message fits in a frame");
             }
         }
         self.counters.queued();
         self.wake.notify_one();
     }
 
-    /// Queue a whole frame.
+    /// Queues a frame that `encode` writes in full, including its header.
     pub fn put_raw(&self, encode: impl FnOnce(&mut Vec<u8>)) {
         encode(&mut lock(&self.state).buffer);
         self.counters.queued();
@@ -101,7 +102,7 @@ impl Out {
         self.put(Kind::Failed, id, |out| out.extend_from_slice(reason.as_bytes()));
     }
 
-    /// Write until closed; then what is left, and end the stream.
+    /// Writes responses until the buffer is closed, then flushes the rest and shuts down the stream.
     pub async fn write_to(&self, writer: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         let take = |batch: &mut Vec<u8>| {
             let mut state = lock(&self.state);
@@ -115,7 +116,7 @@ impl Out {
         drain(writer, &self.wake, || lock(&self.state).buffer.len(), take).await
     }
 
-    /// Wait until the peer has taken enough of its answers to be asked for more.
+    /// Waits until the peer has read enough responses for more requests to be accepted.
     pub async fn room(&self) {
         while lock(&self.state).buffer.len() > FULL {
             self.drained.notified().await;
@@ -128,8 +129,8 @@ impl Out {
     }
 }
 
-/// Answers one request. May be used on any thread; the frame goes straight into the connection's buffer.
-/// Dropped without an answer, it tells the peer so, rather than leave it to its deadline.
+/// Sends the response to one request, from any thread, directly into the connection's buffer. If it is dropped
+/// unused, the peer gets an error at once instead of waiting for its deadline.
 pub struct ReplySender {
     out: Option<Arc<Out>>,
     id: u64,

@@ -1,4 +1,4 @@
-//! openraft's view of the network.
+//! Implements openraft's network traits on top of the peer client.
 
 use std::future::Future;
 use std::marker::PhantomData;
@@ -30,7 +30,7 @@ use crate::types::{CommittedLeaderId, LogId, Member, NodeId, Types, Vote};
 /// connection is noticed much sooner, by its silence. The limit exists because the log is not purged past an open append.
 const APPEND_DEADLINE: Duration = Duration::from_mins(1);
 
-/// Makes openraft's clients; `S` is the snapshot the state machine builds.
+/// Creates openraft's network clients. `S` is the type of snapshot that the state machine builds.
 pub struct Dialer<S> {
     peers: Peers,
     rate: Option<u64>,
@@ -43,7 +43,7 @@ impl<S: Outgoing> Dialer<S> {
         Self { peers, rate: None, snapshot: PhantomData }
     }
 
-    /// Send each snapshot at no more than so many bytes a second.
+    /// Limits the rate at which each snapshot is sent.
     #[must_use]
     pub fn with_snapshot_rate(self, bytes_per_second: u64) -> Self {
         Self { rate: Some(bytes_per_second), ..self }
@@ -85,7 +85,7 @@ pub struct Connection<S> {
 
 type Rpc<T> = Result<T, RPCError<Types>>;
 
-/// What an append claims: the log before it, and the log after it.
+/// The last log ID before an append, and the last log ID after it.
 type Span = (Option<LogId>, Option<LogId>);
 
 fn span(request: &AppendEntriesRequest<Types>) -> Span {
@@ -109,7 +109,7 @@ fn rpc_error(
 }
 
 impl<S: Outgoing> Connection<S> {
-    /// Queued when this is called, answered when the future is.
+    /// Queues the request immediately, and returns a future of the decoded response.
     fn call<T>(
         &self,
         (class, kind, action): (Class, Kind, RPCTypes),
@@ -143,7 +143,8 @@ impl<S: Outgoing> Connection<S> {
         response.map_err(|error| rpc_error(&error, to, RPCTypes::AppendEntries, wait))
     }
 
-    /// openraft takes what is only told for answered: its clock of the quorum proves nothing (`confirm` does).
+    /// Sends the commit index without expecting a response. openraft counts this as acknowledged, so its quorum
+    /// timestamp does not prove leadership. `request::confirm_leader` does.
     fn tell(&self, request: &AppendEntriesRequest<Types>) -> bool {
         self.peers.tell(self.target, Class::Append, Kind::Commit, |out| m::put_append(out, request))
     }
@@ -160,7 +161,7 @@ impl<S: Outgoing> Connection<S> {
 }
 
 impl Peers {
-    /// The newest term that a peer knows of, asked with an append that brings nothing: every build can answer that.
+    /// Returns the highest term that a peer knows of. It sends an empty append, which every version understands.
     pub async fn newest_term(&self, peer: NodeId, vote: Vote, deadline: Instant) -> Option<u64> {
         let nothing =
             AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
@@ -174,7 +175,7 @@ impl Peers {
     }
 }
 
-/// The answer to one append of a stream, and whether the stream goes on after it.
+/// Converts the response to one append of a stream, and returns whether the stream continues after it.
 fn judge(
     (prev, last): Span,
     response: Rpc<AppendEntriesResponse<Types>>,
@@ -226,8 +227,8 @@ impl<S: Outgoing> RaftNetworkV2<Types> for Connection<S> {
         let mut first = true;
         let answers = pipelined(input, move |request| {
             let span = span(&request);
-            // What an append without entries claims has been asked before in this stream, and those answers come
-            // first. A commit that is lost on the way comes again with the next append or heartbeat.
+            // An empty append asserts only a log position that this stream has already sent, and those responses
+            // come first. A lost commit index is sent again with the next append or heartbeat.
             let opens = std::mem::take(&mut first);
             if request.entries.is_empty() && !opens && this.tell(&request) {
                 return Either::Left(ready(judge(span, Ok(AppendEntriesResponse::Success))));
@@ -274,7 +275,7 @@ impl<S: Outgoing> RaftNetworkV2<Types> for Connection<S> {
         self.control(call, &option, &|out| m::put_transfer(out, &request), m::transfer_response).await
     }
 
-    /// Dialling has a back-off of its own; this one only keeps openraft from spinning.
+    /// Dialing has its own backoff. This one only keeps openraft from spinning.
     fn backoff(&self) -> Option<Backoff> {
         let growing = [20, 50, 100, 200].map(Duration::from_millis);
         Some(Backoff::new(growing.into_iter().chain(std::iter::repeat(Duration::from_millis(250)))))

@@ -1,4 +1,4 @@
-//! Why one peer hangs up on another.
+//! The reasons for which one peer rejects another, with their wire format and their messages.
 
 use std::fmt;
 
@@ -15,21 +15,21 @@ use crate::types::NodeId;
 /// next frame.
 pub(super) const FALLBACK: u64 = 1;
 
-/// Why a peer will not talk to us: final, until somebody changes something. `Display` speaks to the one who is refused;
-/// "it" is who refuses.
+/// Why a peer rejects this node. A rejection lasts until an operator changes something. The `Display` text is written
+/// for the rejected node's log, and "it" is the rejecting peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reject {
-    /// It belongs to another cluster, and these are the founders that it was told; unknown from older builds.
+    /// The peer belongs to another cluster. Its `--initial-cluster` is included, unless it runs an older version.
     ForeignCluster { theirs: u128, founders: Option<String> },
-    /// Another node lives at the dialled address.
+    /// A different node listens at the dialed address.
     WrongNode { theirs: NodeId },
     /// The dialling node was removed from the cluster; its id is never accepted again.
     Removed,
     /// Peers have seen entries, or a vote, from this node that its data directory no longer holds.
     RolledBack { seen: u64 },
-    /// The peer speaks no version as new as ours.
+    /// The peer supports only older protocol versions.
     NewerProtocol { speaks: u16 },
-    /// Another process of this member answers at this address. Told only to who has told its number.
+    /// Another process runs as this member at this address. Sent only to nodes that report a process ID.
     Twin { at: String },
     /// It belongs to another cluster, which was restored or recovered and may replace ours.
     Restored(Box<Restored>),
@@ -42,18 +42,18 @@ impl fmt::Display for Reject {
                 write!(f, "it belongs to another cluster cluster={theirs:032x}")
             }
             Self::Restored(it) => write!(f, "it belongs to another cluster, which was restored or recovered cluster={:032x}", it.cluster),
-            Self::WrongNode { theirs } => write!(f, "another node answers at this address node={theirs}"),
-            Self::Removed => f.write_str("this node was removed from the cluster; start it with an empty data directory and --join to come back as a new one"),
+            Self::WrongNode { theirs } => write!(f, "a different node responds at this address node={theirs}"),
+            Self::Removed => f.write_str("this node was removed from the cluster; to rejoin as a new member, start it with an empty data directory and --join"),
             Self::RolledBack { seen } => write!(
                 f,
-                "this data directory is older than what peers have seen from it, or empty: `coracle cluster replace` with the name of this member lets it begin anew, with an empty one and --join; if all members were restored from copies: `coracle recover` seen_index={seen}"
+                "this data directory is empty, or older than what peers have seen from it: run `coracle cluster replace` with this member's name, then start it with an empty data directory and --join. If all members were restored from copies, use `coracle recover` seen_index={seen}"
             ),
             Self::NewerProtocol { speaks } => {
-                write!(f, "it speaks only an older protocol; upgrade it first speaks={speaks} ours={PROTOCOL}")
+                write!(f, "it supports only an older peer protocol; upgrade it first speaks={speaks} ours={PROTOCOL}")
             }
             Self::Twin { at } => write!(
                 f,
-                "another process runs as this member at {at}, and this data directory is a copy of its; to add a member, start it with an empty directory and --join"
+                "another process runs as this member at {at}, and this data directory is a copy of that one's; to add a member, start it with an empty data directory and --join"
             ),
         }
     }
@@ -105,7 +105,7 @@ impl Reject {
                 put_text(out, &restored.founders);
             }
         };
-        put_frame(out, Kind::Reject, id, put).expect("small");
+        put_frame(out, Kind::Reject, id, put).expect("a rejection fits in a frame");
     }
 
     pub(super) fn read(body: &[u8]) -> Result<Self, Malformed> {
@@ -138,16 +138,16 @@ impl Reject {
     }
 }
 
-/// What follows needs its room in a greeting, too.
+/// The longest text in a rejection, in bytes. The whole frame must fit within the handshake's frame size limit.
 const TEXT_MAX: usize = 800;
 
 fn put_text(out: &mut Vec<u8>, text: &str) {
     let text = &text[..text.floor_char_boundary(TEXT_MAX)];
-    out.put_u32_le(u32::try_from(text.len()).expect("short"));
+    out.put_u32_le(u32::try_from(text.len()).expect("the text is at most TEXT_MAX bytes"));
     out.put_slice(text.as_bytes());
 }
 
-/// For people to read: a stranger wrote it.
+/// Reads a text for display. It comes from an untrusted peer, so control characters are removed.
 fn text(input: &mut Input<'_>) -> Result<String, Malformed> {
     let text = String::from_utf8_lossy(input.counted()?);
     Ok(text.chars().filter(|c| !c.is_control()).collect())

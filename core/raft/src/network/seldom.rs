@@ -1,4 +1,4 @@
-//! What is said once, and again only if it still holds after a while.
+//! Throttles repeated log lines: each is logged once, and then at most once a minute.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const AGAIN: Duration = Duration::from_mins(1);
-/// Strangers may come from anywhere, as anybody.
+/// Bounds the memory, because unauthenticated peers can produce any number of distinct keys.
 const KEYS_MAX: usize = 1000;
 
 /// For each key, when it was last logged and how often it has been suppressed since.
@@ -21,7 +21,7 @@ impl<K> Default for Seldom<K> {
 }
 
 impl<K: Eq + Hash> Seldom<K> {
-    /// True: people should hear of it now.
+    /// Records an occurrence, and returns whether it should be logged now.
     pub fn is_news(&self, what: K) -> bool {
         self.due(what).is_some()
     }

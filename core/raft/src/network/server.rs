@@ -1,7 +1,7 @@
-//! Listening: accepts peers and answers them.
+//! The server side of the transport, which accepts connections from peers and handles their requests.
 //!
-//! One task per connection reads requests, polls what Raft makes of them and writes the answers. Appends of a
-//! connection reach Raft in the order of arrival, each before the one before it is answered.
+//! One task per connection reads requests, polls Raft's futures for them and writes the responses. The appends of a
+//! connection reach Raft in order of arrival, without waiting for the response to the previous one.
 
 use std::future::Future;
 use std::io;
@@ -30,34 +30,34 @@ use super::welcome::Welcome;
 use super::wire::{Frame, Kind, Reader};
 use crate::world::{self, Listener, Socket};
 
-/// Requests of one connection that Raft has not answered.
+/// The limit on Raft requests in progress per connection.
 const IN_FLIGHT: usize = 128;
-/// How often it is looked whether a connected peer has been removed.
+/// How often the server checks whether a connected peer has been removed.
 const STILL_MEMBER: Duration = Duration::from_secs(2);
-/// To write what is left when a connection ends.
+/// How long to keep writing the remaining responses when a connection ends.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
-/// What the listener puts up with.
+/// The resource limits and timeouts of the peer listener.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Open connections, including those still shaking hands; more are closed at once.
+    /// The limit on open connections, including those in the handshake. Further ones are closed immediately.
     pub connections: usize,
-    /// Time for TLS and both greetings.
+    /// The timeout for TLS and the hello exchange.
     pub handshake: Duration,
-    /// A connection silent for so long is closed, at the latest after twice the time; peers ping well below it.
+    /// A connection that is silent for this long is closed, at the latest after twice as long. Peers ping far more often.
     pub silence: Duration,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        // At most a quarter of the files that this process may open: the log needs some, too.
+        // Use at most a quarter of the file descriptor limit, because the log needs descriptors too.
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let connections = usize::try_from(files / 4).map_or(256, |quarter| quarter.min(256));
         Self { connections, handshake: Duration::from_secs(5), silence: Duration::from_mins(1) }
     }
 }
 
-/// A running listener; it and its connections close when this is dropped.
+/// A running peer listener. Dropping it closes the listener and its connections.
 pub struct Server {
     address: SocketAddr,
     counters: Arc<Counters>,
@@ -73,7 +73,7 @@ struct Shared<S> {
 }
 
 impl Server {
-    /// Accept on `listener` who may be one of `peers`. Must be called inside a tokio runtime.
+    /// Starts accepting peer connections on `listener`. Must be called inside a tokio runtime.
     ///
     /// # Panics
     /// If the listener has no local address.
@@ -105,13 +105,13 @@ impl Server {
         self.address
     }
 
-    /// Sum over all connections ever accepted.
+    /// Returns the total traffic of all connections that were ever accepted.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
         self.counters.traffic()
     }
 
-    /// Accept no more and close what is open.
+    /// Stops accepting connections and closes the open ones.
     pub fn close(&self) {
         self.closed.send_replace(true);
     }
@@ -132,8 +132,8 @@ async fn accept<S: Service>(
         let (socket, address) = match accepted {
             Ok(accepted) => accepted,
             Err(e) => {
-                // Out of descriptors, most likely: it may pass.
-                tracing::warn!("cannot accept a peer: {e}");
+                // Most likely the process is out of file descriptors, which may be temporary.
+                tracing::warn!("cannot accept a peer connection: {e}");
                 sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -157,7 +157,7 @@ async fn accept<S: Service>(
     }
 }
 
-/// However a connection ends, answers that come later are not kept.
+/// Closes the response buffer however the connection ends, so that later responses are discarded.
 struct ClosesOut(Arc<Out>);
 
 impl Drop for ClosesOut {
@@ -197,7 +197,7 @@ impl<S: Service> Shared<S> {
         }
     }
 
-    /// Requests until the peer closes.
+    /// Handles requests until the peer closes the connection.
     async fn answer(&self, reader: &mut Reader, out: &Arc<Out>, hello: &Hello) -> io::Result<()> {
         let mut answers = FuturesUnordered::new();
         let mut silence = interval(self.limits.silence);
@@ -218,18 +218,18 @@ impl<S: Service> Shared<S> {
                     }
                     out.room().await;
                 }
-                // A learner never campaigns.
+                // A removed voter is noticed when it requests a vote, but a learner never does that.
                 _ = still_member.tick() => self.turn_away_if_removed(hello, out)?,
                 _ = silence.tick() => {
                     if !std::mem::take(&mut heard) && answers.is_empty() {
-                        return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer has fallen silent"));
+                        return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer stopped responding"));
                     }
                 }
             }
         }
     }
 
-    /// Who was removed since it said hello no longer hears of the leader: let it know.
+    /// Rejects a peer that was removed after the handshake. The leader no longer contacts it, so it would not find out.
     fn turn_away_if_removed(&self, peer: &Hello, out: &Out) -> io::Result<()> {
         let Err(reject @ Reject::Removed) = self.local.judge(peer) else { return Ok(()) };
         out.put_raw(|out| reject.put(out));
@@ -275,12 +275,12 @@ impl<S: Service> Shared<S> {
                 self.local.refused(peer.from, &reject);
                 return Err(io::Error::new(io::ErrorKind::ConnectionRefused, reject.to_string()));
             }
-            _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "no request")),
+            _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "the frame is not a request")),
         }))
     }
 }
 
-/// What polls `call` and puts its result into the out-buffer.
+/// Returns a future that awaits `call` and queues its result as the response.
 fn reply<T: 'static>(
     out: Arc<Out>,
     id: u64,

@@ -1,4 +1,4 @@
-//! What the transport asks of the node it works for.
+//! The traits through which the transport calls the node.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -20,9 +20,9 @@ use crate::types::{NodeId, SnapshotMeta, Types, Vote};
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// This node as its peers meet it: used by both ends of every connection. Needs no Raft.
+/// The node's part in the handshake, on both incoming and outgoing connections. It works without a running Raft instance.
 pub trait Local: Send + Sync + 'static {
-    /// Called for each connection; cheap.
+    /// Returns the current values for a hello. Called for each connection, so it must be cheap.
     fn greeting(&self) -> Greeting;
 
     /// The node's Raft timing, which extends the transport's timeouts.
@@ -30,43 +30,43 @@ pub trait Local: Send + Sync + 'static {
         Timing::DEFAULT
     }
 
-    /// What `--initial-cluster` said; told to members of other clusters, so that people see what differs.
+    /// Returns the value of `--initial-cluster`. It is sent to nodes of other clusters, so that their logs show what differs.
     fn founders(&self) -> String;
 
-    /// A member of another cluster looks for one of its own here.
+    /// Called when a node of another cluster dials this address and expects one of its own members.
     fn sought(&self, by: &Hello, from: IpAddr);
 
-    /// What to answer a node of another cluster, if this cluster was restored or recovered.
+    /// Returns the description to send to a node of another cluster, if this cluster was restored or recovered.
     fn restored(&self, _peer: &Hello) -> Option<Restored> {
         None
     }
 
-    /// Judge a peer that dialled us or answered our dial. Cluster, addressee and protocol are already checked;
-    /// left to judge: is it removed, is its data older than what we have seen from it? The greeting may be older
-    /// than what the peer has acknowledged since; the transport sees to that: it takes [`Reject::RolledBack`] for
-    /// final only if a greeting asked for afterwards still has a `last_log` below `seen`.
+    /// Checks whether a peer has been removed, or has less data than it once acknowledged. The cluster, the recipient
+    /// and the protocol version are already checked. A hello may be older than the peer's latest acknowledgment, so the
+    /// transport treats [`RejectReason::RolledBack`] as final only if a fresh hello still has a `last_log` below `seen`.
     ///
-    /// [`Reject::Removed`] has to be judged by *committed* membership: a node that stops for a removal that is then
-    /// undone may be missing from the quorum. It is judged again when the peer asks for a vote.
+    /// [`RejectReason::Removed`] must be based on the *committed* membership, because a node that stops for a removal
+    /// that is then rolled back may be missing from the quorum. This is checked again when the peer requests a vote.
     ///
     /// # Errors
     /// The reason is sent to the peer and the connection closed.
     fn judge(&self, peer: &Hello) -> Result<(), Reject>;
 
-    /// A peer was found nowhere, and who is at its address hung up on us and said why. [`Reject::Removed`],
-    /// [`Reject::RolledBack`] and [`Reject::Twin`] mean that this node has to stop. [`Reject::ForeignCluster`] alone does
-    /// not: perhaps a stranger has taken the peer's address. The transport itself only retries slowly.
+    /// Called when the node at a member's address has rejected this node, and no other address of that member worked.
+    /// [`RejectReason::Removed`], [`RejectReason::RolledBack`] and [`RejectReason::DuplicateProcess`] mean that this
+    /// node must stop. [`RejectReason::ForeignCluster`] alone does not, because a node of another cluster may have
+    /// taken over the member's address. The transport itself only keeps retrying slowly.
     fn refused(&self, by: NodeId, reject: &Reject);
 }
 
-/// The node has no Raft to answer with (it stops, or has stopped).
+/// The node cannot handle a Raft RPC, for example because it is stopping or has stopped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unavailable(pub String);
 
-/// The RPCs of Raft, as the listener calls them; thin around `openraft::Raft`, whose futures enqueue when first polled.
+/// Raft's RPCs as the server calls them. A thin wrapper of `openraft::Raft`, whose futures enqueue when first polled.
 pub trait RaftService: Send + Sync + 'static {
-    /// What the state machine installs.
+    /// The snapshot type that the state machine installs.
     type Snapshot: Send + 'static;
 
     fn append_entries(
@@ -94,20 +94,20 @@ pub trait RaftService: Send + Sync + 'static {
     ) -> BoxFuture<Result<SnapshotResponse<Types>, Unavailable>>;
 }
 
-/// Who answers what peers ask; implemented by the node.
+/// Handles the requests of peers. Implemented by the node.
 pub trait Service: Send + Sync + 'static {
     type Raft: RaftService;
     type Incoming: Incoming<Snapshot = <Self::Raft as RaftService>::Snapshot>;
 
     fn raft(&self) -> &Self::Raft;
 
-    /// Begin to receive a snapshot of so many bytes. Called on a thread that may block.
+    /// Starts receiving a snapshot of `bytes` bytes. Called on a thread that may block.
     ///
     /// # Errors
     /// The transfer is refused and retried later.
     fn incoming(&self, meta: &SnapshotMeta, bytes: u64) -> std::io::Result<Self::Incoming>;
 
-    /// A request forwarded by another node: opaque to the transport. Called on the connection's task in the order
-    /// of arrival, so it must not block; `reply` may be called from anywhere, at any time.
+    /// Handles a request that another node has forwarded, which is opaque to the transport. Called on the connection's
+    /// task in order of arrival, so it must not block. `reply` may be used from any thread, at any time.
     fn forward(&self, from: NodeId, request: Bytes, reply: ReplySender);
 }

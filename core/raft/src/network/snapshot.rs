@@ -1,7 +1,7 @@
-//! A snapshot on its way to a peer: chunks on a connection of its own.
+//! Sends and receives snapshots, in chunks on a dedicated connection.
 //!
-//! The receiver writes a chunk before it reads the next, so TCP holds the sender back. There is no deadline for the
-//! whole, only for making progress.
+//! The receiver writes each chunk before it reads the next, so TCP applies backpressure to the sender. The transfer
+//! has no overall deadline, only a timeout for making progress.
 
 use std::future::Future;
 use std::io;
@@ -26,39 +26,39 @@ use super::wire::{Frame, Kind, Reader, Writer, put_frame};
 use crate::types::{NodeId, SnapshotMeta, Types, Vote};
 use crate::world;
 
-/// Time for one chunk to be taken by the peer, and for any sign of life while it installs.
+/// The timeout for sending one chunk, and for the next keep-alive while the peer installs the snapshot.
 const PROGRESS: Duration = Duration::from_secs(15);
-/// How often the receiver says that it is still installing.
+/// How often the receiver sends a keep-alive while it receives and installs a snapshot.
 const BUSY: Duration = Duration::from_secs(1);
-/// Chunks of a peer that sends larger ones are refused.
+/// The largest chunk that is accepted, in bytes.
 const CHUNK_MAX: usize = 1 << 20;
 
-/// A complete snapshot, sent by several transfers at once.
+/// A complete snapshot to send. Several transfers may read it at once.
 pub trait Outgoing: Send + Sync + 'static {
     type Chunks: Iterator<Item = io::Result<Bytes>> + Send + 'static;
 
-    /// Sum of all chunks. Called on a thread that may block.
+    /// Returns the total size of all chunks. Called on a thread that may block.
     fn bytes(&self) -> u64;
 
-    /// The content from the start, in chunks of at most 256 KiB. This and the iterator are called on threads
-    /// that may block; nobody waits for them on the other side yet.
+    /// Returns the content from the start, in chunks of at most 256 KiB. This and the iterator are called on threads
+    /// that may block. The peer is not yet waiting when this is called.
     ///
     /// # Errors
     /// The transfer stops and is retried.
     fn chunks(&self) -> io::Result<Self::Chunks>;
 }
 
-/// A snapshot being received. Dropped unfinished, it leaves nothing behind.
+/// Stores a snapshot that is being received. If it is dropped unfinished, it leaves nothing behind.
 pub trait Incoming: Send + 'static {
     type Snapshot: Send + 'static;
 
-    /// Append a chunk. Called on a thread that may block.
+    /// Appends a chunk. Called on a thread that may block.
     ///
     /// # Errors
     /// The transfer stops and is retried.
     fn write(&mut self, chunk: &[u8]) -> io::Result<()>;
 
-    /// Verify and make durable what was received. Called on a thread that may block.
+    /// Verifies the received data and makes it durable. Called on a thread that may block.
     ///
     /// # Errors
     /// The transfer stops and is retried.
@@ -69,12 +69,12 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
     world::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-/// Why a transfer failed, in openraft's words.
+/// Why a transfer failed. Converted to one of openraft's errors.
 enum SendError {
     Io(io::Error),
     Rejected(Reject),
     Stalled,
-    /// The peer could not take it.
+    /// The peer could not be reached, or could not accept the snapshot.
     Failed(String),
 }
 
@@ -132,7 +132,7 @@ impl Transfer {
         (vote, meta): (Vote, SnapshotMeta),
         snapshot: S,
     ) -> Result<SnapshotResponse<Types>, SendError> {
-        // Nothing is spooled for a peer that is away: the log would have gone on past it when that comes back.
+        // Do not write a snapshot file for a peer that is down. It would be outdated by the time the peer returns.
         drop(self.peers.dial_snapshot(self.to).await?);
         let (bytes, chunks) = blocking(move || {
             let chunks = snapshot.chunks()?;
@@ -144,7 +144,7 @@ impl Transfer {
         let (mut reader, mut writer) = reader.split(&counters);
         let send = async {
             self.send_chunks::<S>(&mut writer, &head, chunks, &counters).await?;
-            // From here on only the answer counts.
+            // From here on, only the response matters.
             std::future::pending().await
         };
         tokio::select! {
@@ -196,7 +196,7 @@ impl Transfer {
     }
 }
 
-/// Wait for the final word; anything else the peer says proves that it lives.
+/// Waits for the final response. Any other frame only shows that the peer is alive.
 async fn receive_answer(
     reader: &mut Reader,
     counters: &Counters,
@@ -218,8 +218,8 @@ async fn receive_answer(
     }
 }
 
-/// Take one snapshot from a peer and install it. An error closes the connection; why the node does not want the
-/// snapshot goes to `out`.
+/// Receives one snapshot from a peer and installs it. An error closes the connection. If the node declines the
+/// snapshot, the reason is sent through `out`.
 pub async fn receive<S: Service>(reader: &mut Reader, out: &Out, service: &Arc<S>) -> io::Result<()> {
     let mut alive = tokio::time::interval(BUSY);
     let work = receive_and_install(reader, out, service);
@@ -240,7 +240,7 @@ pub async fn receive<S: Service>(reader: &mut Reader, out: &Out, service: &Arc<S
 async fn receive_and_install<S: Service>(reader: &mut Reader, out: &Out, service: &Arc<S>) -> io::Result<()> {
     let begin = next(reader, out).await?;
     if begin.kind != Kind::SnapshotBegin {
-        return Err(protocol("no snapshot"));
+        return Err(protocol("the first frame does not begin a snapshot"));
     }
     let head = SnapshotHead::read(&begin.body)?;
     let (meta, bytes, node) = (head.meta.clone(), head.bytes, service.clone());
@@ -252,13 +252,13 @@ async fn receive_and_install<S: Service>(reader: &mut Reader, out: &Out, service
             Kind::SnapshotChunk => {
                 received += frame.body.len() as u64;
                 if received > head.bytes || frame.body.len() > CHUNK_MAX {
-                    return Err(protocol("more than was announced"));
+                    return Err(protocol("the snapshot is larger than announced"));
                 }
                 incoming = blocking(move || incoming.write(&frame.body).map(|()| incoming)).await?;
             }
             Kind::SnapshotEnd if received == head.bytes => break,
-            Kind::SnapshotEnd => return Err(protocol("less than was announced")),
-            _ => return Err(protocol("no part of a snapshot")),
+            Kind::SnapshotEnd => return Err(protocol("the snapshot is smaller than announced")),
+            _ => return Err(protocol("unexpected frame during a snapshot transfer")),
         }
     }
     let snapshot = blocking(move || incoming.finish()).await?;

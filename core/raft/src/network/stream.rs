@@ -1,4 +1,4 @@
-//! One byte stream for the plain and the encrypted path.
+//! A byte stream that is either plain TCP or TLS.
 
 use std::io;
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
-/// A TCP connection, with or without TLS. `TCP_NODELAY` is set by those who make one ([`super::tls::Acceptor`],
+/// A TCP connection, with or without TLS. `TCP_NODELAY` is set by its creator ([`super::tls::Acceptor`],
 /// [`super::tls::Connector`]).
 #[derive(Debug)]
 pub enum Stream {
@@ -18,7 +18,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// The socket below.
+    /// Returns the underlying socket.
     #[must_use]
     pub fn tcp(&self) -> &TcpStream {
         match self {
@@ -27,7 +27,7 @@ impl Stream {
         }
     }
 
-    /// The verified certificate of the other side, if it showed one.
+    /// Returns the verified certificate of the remote side, if it presented one.
     #[must_use]
     pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
         match self {

@@ -1,4 +1,5 @@
-//! TLS by rustls, with the provider and the roots named, never the system's.
+//! Builds the rustls configurations of the peer port and the client port. The crypto provider and the trusted CAs are
+//! always explicit, never the system's.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,31 +13,31 @@ use rustls::{ServerConfig, SupportedProtocolVersion};
 pub use super::handshake::{Acceptor, Connector};
 pub use super::keyring::{Credentials, Keyring, Revocation};
 
-/// Certificates between peers: each verifies the other against the CA, in both directions, and the dialling one
-/// also that the certificate names the host it dialled. TLS 1.3 only.
+/// The certificate files for mutual TLS between peers. Each side verifies the other against the CA, and the dialing
+/// side also verifies the host name. Only TLS 1.3 is allowed.
 #[derive(Debug, Clone)]
 pub struct PeerTls {
-    /// PEM chain; good for servers and for clients.
+    /// The PEM certificate chain. It must be valid for both server and client authentication.
     pub certificate: PathBuf,
     /// PEM key: PKCS#8, PKCS#1 or SEC1.
     pub key: PathBuf,
-    /// PEM roots. Whoever holds a certificate of theirs is a peer: never share them with clients.
+    /// The PEM CA certificates. Any holder of a certificate from them is a peer, so never use them for clients too.
     pub ca: PathBuf,
-    /// Their revocation lists.
+    /// The certificate revocation lists of those CAs.
     pub crl: Option<PathBuf>,
 }
 
-/// Whether clients have to show a certificate.
+/// Whether clients must present a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ClientAuth {
     #[default]
     None,
-    /// Verified if shown.
+    /// A certificate is verified if the client presents one.
     Optional,
     Required,
 }
 
-/// Certificate files for clients.
+/// The certificate files of the client port.
 #[derive(Debug, Clone)]
 pub struct EdgeTls {
     /// PEM chain.
@@ -45,12 +46,12 @@ pub struct EdgeTls {
     pub key: PathBuf,
     /// PEM roots that client certificates are verified against; needed unless `client_auth` is none.
     pub client_ca: Option<PathBuf>,
-    /// Their revocation lists.
+    /// The certificate revocation lists of those CAs.
     pub client_crl: Option<PathBuf>,
     pub client_auth: ClientAuth,
 }
 
-/// `clients`: who of them is believed, and whether they need one.
+/// Builds a server configuration. `clients` has the CAs for client certificates, and whether one is required.
 fn server(
     own: &Identity,
     clients: Option<(&Trust, bool)>,
@@ -62,17 +63,17 @@ fn server(
     };
     let verifier = trust.clients(is_required)?;
     let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(own.shown());
-    // Who resumes a session shows no certificate, so one that has expired or is revoked would live on.
+    // A client that resumes a TLS session presents no certificate, so an expired or revoked one would keep working.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
 }
 
 impl EdgeTls {
-    /// TLS 1.2 and 1.3; ALPN offers h2 and http/1.1.
+    /// Reads the files. The port supports TLS 1.2 and 1.3, and offers h2 and http/1.1 through ALPN.
     ///
     /// # Errors
-    /// If a file is missing, empty or does not fit the others.
+    /// If a file is missing, is empty, or does not match the others.
     pub fn read(&self) -> Result<Credentials, TlsError> {
         let trust = match (self.client_auth, &self.client_ca) {
             (ClientAuth::None, _) => None,
@@ -103,7 +104,7 @@ impl PeerTls {
         Trust::read([&self.ca], role)?.except(self.crl.as_deref())
     }
 
-    /// What a peer with the same authorities and lists has against this node's certificate.
+    /// Returns why a peer with the same CAs and revocation lists would reject this node's certificate, if it would.
     #[must_use]
     pub fn objection(&self) -> Option<Refusal> {
         self.trust(Role::Client).ok()?.objection(&self.own(Role::Client).ok()?)
@@ -111,10 +112,11 @@ impl PeerTls {
 }
 
 impl Credentials {
-    /// A peer is who proves itself in one of these ways. With neither, or with `allows_plain`, anybody is.
+    /// Reads the credentials for peers, which may authenticate by certificate or by peer secret. With neither, or
+    /// with `allows_plain`, unauthenticated peers are accepted.
     ///
     /// # Errors
-    /// If a file is missing, empty or does not fit the others.
+    /// If a file is missing, is empty, or does not match the others.
     pub fn of_peers(
         tls: Option<&PeerTls>,
         secrets: Option<&Path>,
@@ -124,7 +126,7 @@ impl Credentials {
         if let Some(tls) = tls {
             let (own, trust) = (tls.own(Role::Server)?, tls.trust(Role::Client)?);
             let mut config = server(&own, Some((&trust, true)), &[&TLS13])?;
-            // Peers ask for no protocol. Who asks for HTTP learns by this that the port is wrong, not the certificate.
+            // Peers request no ALPN protocol. Setting one tells an HTTP client that its port is wrong, not its certificate.
             config.alpn_protocols = vec![b"coracle-peer".to_vec()];
             all.servers.push(Arc::new(config));
             all.revoked = trust.revoked();

@@ -1,21 +1,21 @@
-//! Two processes with one identity: noticed by whoever meets both.
+//! Detects two processes that run as the same member. Any peer that connects to both can detect it.
 //!
-//! With a copied data directory a member votes twice, and leads where nobody finds it. So each process draws a number
-//! and tells it in its greetings. A number that is new for a member means that it was restarted, has moved, or was
-//! copied. Its address tells which: while another process of that member answers there, the one that greets is refused.
-//! It is greeted only after that is known, so until then it has neither voted nor appended.
+//! With a copied data directory, a member can vote twice, or become the leader at an address that no peer dials. So
+//! each process generates a random ID and sends it in its hellos. A new ID for a member means that the member was
+//! restarted, moved or copied. To tell which, the peer probes the member's known addresses, and rejects the new process
+//! if another one responds there. The handshake completes only after that, so the copy has neither voted nor appended.
 //!
-//! Who is right is not refused:
-//! - restarted, however often: at its address it answers itself, or nobody does;
-//! - not yet listening: nobody answers, and asking takes less time than who greets has patience;
-//! - moved: at the old address nobody answers, or a stranger;
-//! - back after a power cut: of the former process a connection is left, which answers no greeting;
-//! - ended while we asked: nobody is told anything, and nothing is logged.
+//! A legitimate process is not rejected:
+//! - After any number of restarts, its address is either its own or unused.
+//! - If it is not listening yet, nothing responds, and the probe times out before the handshake does.
+//! - If it has moved, the old address is unused or belongs to another node.
+//! - After a power failure, only a dead connection to the old process remains, and that responds to no hello.
+//! - If it exits during the probe, no rejection is sent and nothing is logged.
 //!
-//! A copy that is met while the original is away is taken for it. When the original is back, its number becomes the known
-//! one, which ends all connections of the other number. The copy greets again, and is refused.
+//! A copy that connects while the original is down is accepted in its place. When the original returns, its ID becomes
+//! the known one, which closes all connections of the copy. The copy then reconnects and is rejected.
 //!
-//! Builds that know nothing of this tell 0. They are not asked about, and never told this reason.
+//! Versions without this check send the ID 0. They are not probed, and never receive this rejection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,10 +29,10 @@ use super::hello::{Class, Hello};
 use super::whereabouts::Whereabouts;
 use crate::types::NodeId;
 
-/// Below the time that a greeting has.
+/// The timeout of a probe. It is shorter than the timeout of the hello exchange.
 const QUESTION: Duration = Duration::from_secs(1);
 
-/// For the log of whoever met both.
+/// Logs the two addresses at which processes run as the same member.
 pub fn noticed(member: NodeId, one: &str, other: &str) {
     tracing::warn!(
         member,
@@ -43,7 +43,8 @@ pub fn noticed(member: NodeId, one: &str, other: &str) {
 }
 
 impl Dial {
-    /// Where another process answers as the member that has greeted. `here` is where that was, if we dialled it.
+    /// Returns an address at which a different process runs as the member that sent `theirs`. `here` is the address of
+    /// the sender, if this node dialed it.
     pub async fn twin(
         &self,
         member: &Whereabouts,
@@ -73,7 +74,8 @@ impl Dial {
         timeout(self.local.timing().with_round_trips(QUESTION, 3), another).await.ok().flatten()
     }
 
-    /// The process that answers as this member there. Told without our number, so that it does not ask back.
+    /// Returns the ID of the process that runs as `member` at an address. The probe's own process ID is 0, so that the
+    /// peer does not probe back.
     async fn who_lives(&self, place: &Arc<Address>, member: NodeId) -> Option<u64> {
         let ways = place.look_up().await.ok()?.into_iter().map(|address| async move {
             let asked = async {

@@ -1,6 +1,6 @@
-//! Who may come in: the greeting on the side that listens.
+//! The server side of the handshake, which decides whether to accept an incoming peer connection.
 //!
-//! Nothing else is heard from a peer before it is clear who that is, and that it is the only one.
+//! No request is read from a peer until its identity is checked and no other process is found to run as that member.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -23,7 +23,7 @@ use crate::world::{Connection, Socket};
 pub struct Welcome {
     pub acceptor: Acceptor,
     pub peers: Peers,
-    /// Who was refused from where: they try again every other second.
+    /// Throttles the logging of rejections by source IP and node ID, because rejected peers retry every two seconds.
     pub refused: Seldom<(IpAddr, Option<NodeId>)>,
 }
 
@@ -32,7 +32,7 @@ impl Welcome {
         &self.peers.dial().local
     }
 
-    /// `None`: one side has hung up on the other.
+    /// Runs the handshake on an accepted socket. Returns `None` if either side rejected the other or closed it.
     pub async fn greet(
         &self,
         socket: Socket,
@@ -63,7 +63,7 @@ impl Welcome {
             }
             Err(reject) => {
                 if self.refused.is_news((address.ip(), from)) {
-                    tracing::info!(%address, member = from, told = %reject, "refused who greets as a member");
+                    tracing::info!(%address, member = from, told = %reject, "rejected a peer in the handshake");
                 }
                 stream.shutdown().await?;
                 Ok(None)
@@ -94,7 +94,7 @@ impl Welcome {
             && let Some(at) = self.peers.dial().twin(member, &hello, None).await
         {
             if reader.next().now_or_never().is_some() {
-                // It has ended meanwhile: the other one came after it.
+                // The sender has exited during the probe, so the other process is its successor and not a copy.
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
             twin::noticed(hello.from, &address.to_string(), &at);
@@ -112,11 +112,11 @@ impl Welcome {
     }
 }
 
-/// A peer seems to have lost entries that it had. But it wrote its greeting before we looked, and may have stored
-/// them in between: only a greeting asked for now proves anything.
+/// Asks for a new hello from a peer that seems to have lost acknowledged entries. The peer may have stored them
+/// after it sent its first hello, so only a fresh one proves a loss.
 pub async fn again(reader: &mut FrameReader<Connection>, seen: u64) -> io::Result<Result<Hello, Reject>> {
     let mut out = Vec::new();
-    put_frame(&mut out, Kind::Again, 0, |_| {}).expect("empty");
+    put_frame(&mut out, Kind::Again, 0, |_| {}).expect("an empty body fits in a frame");
     let stream = reader.get_mut();
     stream.write_all(&out).await?;
     stream.flush().await?;

@@ -1,4 +1,4 @@
-//! Where one member may be found, and which process it is.
+//! Tracks the known addresses of one member, and the ID of its current process.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,22 +7,22 @@ use tokio::sync::watch;
 use super::address::Address;
 use crate::types::NodeId;
 
-/// Addresses kept beside the one by the membership; the newest wins a place.
+/// How many addresses are kept in addition to the one from the membership. The newest ones are kept.
 const TOLD_MAX: usize = 4;
 
-/// Shared by all connections to a member.
+/// The addresses and the process ID of one member, shared by all connections to it.
 pub struct Whereabouts {
     pub id: NodeId,
     known: Mutex<Known>,
-    /// The one that was greeted last; 0 if none has told its number.
+    /// The process that last completed a handshake, or 0 if none has reported an ID.
     process: watch::Sender<u64>,
 }
 
 struct Known {
-    /// The first is the one by the membership, then what was told, the newest first. Never empty.
+    /// The address from the membership, followed by the additional ones, newest first. Never empty.
     places: Vec<Arc<Address>>,
     reached: Option<Arc<Address>>,
-    /// Who answered the last call told no number.
+    /// The process that responded to the last dial reported no process ID.
     is_older: bool,
 }
 
@@ -36,7 +36,7 @@ impl Whereabouts {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The membership says so. False: it said so before.
+    /// Sets the address from the membership. Returns `false` if it is unchanged.
     pub fn settle(&self, address: &str) -> bool {
         let places = &mut self.known().places;
         if *places[0].address == *address {
@@ -47,7 +47,7 @@ impl Whereabouts {
         true
     }
 
-    /// Somebody says so. False: it was known.
+    /// Adds an alternative address. Returns `false` if it was already known.
     pub fn told(&self, address: &str) -> bool {
         let places = &mut self.known().places;
         let known = places.iter().position(|place| *place.address == *address);
@@ -60,7 +60,7 @@ impl Whereabouts {
         known.is_none()
     }
 
-    /// Where to look, the most likely place first.
+    /// Returns the addresses to dial, the most likely one first.
     pub fn places(&self) -> Vec<Arc<Address>> {
         let known = self.known();
         let mut places = known.places.clone();
@@ -87,7 +87,7 @@ impl Whereabouts {
         }
     }
 
-    /// This process has answered a call of ours.
+    /// Records the process that responded to a dial from this node.
     pub fn answered(&self, process: u64) {
         self.known().is_older = process == 0;
         self.greeted(process);
@@ -97,7 +97,7 @@ impl Whereabouts {
         self.known().is_older
     }
 
-    /// Resolves when another process has been greeted as this member.
+    /// Resolves when a different process has completed a handshake as this member.
     pub async fn replaced(&self, process: u64) {
         if process == 0 || self.process.subscribe().wait_for(|now| *now != process).await.is_err() {
             std::future::pending::<()>().await;
@@ -126,7 +126,7 @@ mod tests {
         assert_eq!(list(), ["e:1", "f:1", "d:1", "b:1"]);
         assert!(
             member.knows(&before[0]) && !member.knows(&before[1]),
-            "where it was reached is where it lives"
+            "the address at which it was reached is now the membership's"
         );
     }
 }

@@ -1,4 +1,7 @@
-//! Frames: length (u32, of what follows), kind (u8), request id (u64), body. Integers are little-endian.
+//! Reads and writes the frames of the peer protocol.
+//!
+//! A frame is a length (`u32`, counting what follows), a kind (`u8`), a request ID (`u64`) and a body. Integers are
+//! little-endian.
 
 use std::io;
 use std::sync::Arc;
@@ -9,28 +12,28 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadHalf, WriteHalf};
 use super::counters::{Counted, Counters};
 use crate::world::Connection;
 
-/// Largest kind, id and body together. Above the largest batch of log entries and the largest forwarded command.
+/// The size limit for kind, ID and body together. It exceeds the largest batch of log entries and the largest command.
 pub const FRAME_MAX: usize = 64 << 20;
 
-/// As much as a peer may send before it has introduced itself.
+/// The size limit for frames before the handshake is complete.
 pub const GREETING_MAX: usize = 1 << 10;
 
-/// Kind and id.
+/// The bytes of kind and ID.
 const OVERHEAD: usize = 9;
 const PREFIX: usize = 4;
 const READ_BUFFER: usize = 64 << 10;
 
-/// What a body is. Codes are never reused.
+/// The type of a frame's body. Codes are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Hello,
     Reject,
-    /// Say hello again: the last one may be out of date.
+    /// Asks for a new hello, because the last one may be outdated.
     Again,
     Ping,
     Pong,
     Append,
-    /// An append without entries that wants no answer: what is committed.
+    /// An append without entries that only carries the commit index. It has no response.
     Commit,
     Vote,
     PreVote,
@@ -39,9 +42,9 @@ pub enum Kind {
     SnapshotBegin,
     SnapshotChunk,
     SnapshotEnd,
-    /// The answer to the request of the same id.
+    /// The response to the request with the same ID.
     Reply,
-    /// Text: why there is no answer.
+    /// The request with the same ID failed. The body is the reason, as text.
     Failed,
 }
 
@@ -81,11 +84,11 @@ pub struct Frame {
     pub body: Bytes,
 }
 
-/// A body above [`FRAME_MAX`].
+/// The frame would exceed [`FRAME_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooLarge;
 
-/// Append a frame whose body `encode` appends. On error nothing is appended.
+/// Appends a frame whose body `encode` writes. On error, nothing is appended.
 pub fn put_frame(
     out: &mut Vec<u8>,
     kind: Kind,
@@ -107,7 +110,7 @@ pub fn put_frame(
     Ok(())
 }
 
-/// Keep only the frames that `keep` says, by id. For what was queued and will not be sent.
+/// Keeps only the frames whose ID `keep` accepts. Used to drop queued requests that must no longer be sent.
 pub fn retain_frames(out: &mut Vec<u8>, mut keep: impl FnMut(u64) -> bool) {
     let (mut read, mut written) = (0, 0);
     while read < out.len() {
@@ -123,12 +126,12 @@ pub fn retain_frames(out: &mut Vec<u8>, mut keep: impl FnMut(u64) -> bool) {
     out.truncate(written);
 }
 
-/// The two halves of a connection that has been greeted on.
+/// The read half of a connection after the handshake. [`Writer`] is the other half.
 pub type Reader = FrameReader<Counted<ReadHalf<Connection>>>;
 pub type Writer = Counted<WriteHalf<Connection>>;
 
 impl FrameReader<Connection> {
-    /// Read and write at the same time.
+    /// Splits the connection into halves that can be used concurrently and that count their bytes.
     pub fn split(self, counters: &Arc<Counters>) -> (Reader, Writer) {
         let Self { inner, buffer, partial, max } = self;
         let (inner, writer) = tokio::io::split(inner);
@@ -141,7 +144,7 @@ fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
 }
 
-/// Reads frames. Each body is an allocation of its own, of exactly its size: what keeps a slice of it keeps nothing else.
+/// Reads frames. Each body has its own allocation of exactly its size, so a retained slice keeps no other data alive.
 pub struct FrameReader<R> {
     inner: R,
     buffer: BytesMut,
@@ -151,12 +154,12 @@ pub struct FrameReader<R> {
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    /// Accepts only small frames until [`trust`](Self::trust).
+    /// Creates a reader that accepts only small frames until [`allow_large_frames`](Self::allow_large_frames).
     pub fn new(inner: R) -> Self {
         Self { inner, buffer: BytesMut::new(), partial: None, max: GREETING_MAX }
     }
 
-    /// The peer has introduced itself.
+    /// Raises the frame size limit. Called once the handshake is complete.
     pub fn trust(&mut self) {
         self.max = FRAME_MAX;
     }
@@ -165,7 +168,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         &mut self.inner
     }
 
-    /// The next frame; `None` if the peer closed between frames. Cancel-safe.
+    /// Reads the next frame. Returns `None` if the peer closed the connection between frames. Cancel-safe.
     pub async fn next(&mut self) -> io::Result<Option<Frame>> {
         loop {
             if let Some((partial, size)) = &mut self.partial {
@@ -197,7 +200,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// A frame that is wholly in the buffer. Moves the beginning of a large one to `partial`.
+    /// Takes a frame that is completely in the buffer. Moves the beginning of a large one to `partial`.
     fn buffered(&mut self) -> io::Result<Option<Frame>> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX>() else { return Ok(None) };
         let size = u32::from_le_bytes(*prefix) as usize;
@@ -223,12 +226,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
-/// Words for the log of who runs into it.
+/// Explains an oversized length prefix, which usually means that the other side uses another protocol.
 fn oversize(prefix: [u8; PREFIX], size: usize) -> String {
     match &prefix {
-        // An alert, or a handshake.
+        // A TLS alert or handshake record.
         [0x15 | 0x16, 0x03, ..] => "the other side speaks TLS and this one does not".into(),
-        b"HTTP" => "it speaks HTTP: that is a port for clients, not the one of --peer-listen".into(),
+        b"HTTP" => {
+            "the other side responds with HTTP: this is a client port, not the port of --peer-listen".into()
+        }
         _ => format!("frame too large bytes={size}"),
     }
 }

@@ -17,26 +17,25 @@ pub enum StartError {
     Refused(String),
 }
 
-/// A local no: not part of history, another node or a later try may say yes.
+/// An error that is local to this node and not part of the replicated history. A retry or another node may succeed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Circumstance {
-    /// No leader is known or reachable before the deadline; nothing was proposed.
+    /// No leader was known or reachable before the deadline. Nothing was proposed.
     #[error("no leader")]
     NoLeader,
-    /// Too much is queued already; nothing was proposed.
+    /// Too many requests are already queued. Nothing was proposed.
     #[error("overloaded")]
     Overloaded,
-    /// Proposed, but the answer did not come before the deadline: it may still happen.
+    /// The command was proposed, but no result arrived before the deadline. It may still be applied.
     #[error("commit timeout")]
     CommitTimeout,
-    /// Forwarded, and the connection or leadership was lost: it may have happened.
+    /// The command was forwarded, and then the connection or the leadership was lost. It may have been applied.
     #[error("outcome lost")]
     Lost,
-    /// It was decided, and this node has not caught up with the decision before the deadline; or with what a read has to
-    /// know.
+    /// This node did not catch up, before the deadline, with a committed write or with the index that a read requires.
     #[error("behind")]
     Behind,
-    /// No space on the disk; only what frees space is taken.
+    /// The disk is full. Only commands that free space are accepted.
     #[error("disk full")]
     Full,
     /// The node is stopping.
@@ -48,7 +47,7 @@ pub enum Circumstance {
 }
 
 impl Circumstance {
-    /// False: certainly not applied. True: it may have been.
+    /// Returns `true` if the command may have been applied, and `false` if it certainly was not.
     #[must_use]
     pub fn effect_unknown(&self) -> bool {
         matches!(self, Self::CommitTimeout | Self::Lost | Self::Behind)
@@ -58,7 +57,7 @@ impl Circumstance {
 /// Why a renewal was not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RenewError {
-    /// The session has ended, or never was.
+    /// The session has ended or never existed.
     Expired,
     Circumstance(Circumstance),
 }
@@ -69,33 +68,32 @@ pub enum MemberError {
     Unknown(NodeId),
     /// A member with that name or peer address exists.
     Exists(NodeId),
-    /// The voters that answer would no longer be a majority.
+    /// The responsive voters would no longer be a majority.
     WouldLoseQuorum,
-    /// The learner lags too far behind: its last log index, and the leader's.
+    /// The learner is too far behind. `matched` is its last log index, and `last` is the leader's.
     NotCaughtUp {
         matched: u64,
         last: u64,
     },
-    /// Another change is under way.
+    /// Another membership change is in progress.
     Busy,
-    /// It does not answer, so it can neither vote nor lead.
+    /// The member does not respond, so it cannot become a voter or the leader.
     Silent(NodeId),
-    /// A learner cannot lead.
+    /// The member is a learner, so it cannot become the leader.
     NoVoter(NodeId),
-    /// Peers are told to find this member at an address that is their own: a loopback address, in a cluster of several
-    /// machines.
+    /// This member has a loopback peer address, which members on other machines cannot reach.
     Loopback(NodeId),
-    /// Its name or its address belongs to a member that was here with another data directory.
+    /// The name or address belongs to this existing member, which had a different data directory.
     Replaced(NodeId),
     Circumstance(Circumstance),
 }
 
-/// Why settings of the cluster were not changed.
+/// Why the cluster settings were not changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SettingsError {
-    /// All voters that answer are started with these, which are others.
+    /// All responsive voters were started with flags that set these other values.
     Flags(Wishes),
-    /// The leader is of a version that cannot.
+    /// The leader runs a version that cannot change settings.
     OldLeader,
     Circumstance(Circumstance),
 }

@@ -4,27 +4,28 @@ use coracle_store::{Epoch, Timestamp};
 
 use super::Founding;
 
-/// For so many seconds an epoch that somebody names is good: time to go from founder to founder, and no line of last week.
+/// How far `--epoch` may be from the clock: long enough to restore each member in turn, and short enough to reject an
+/// old command line.
 const GOOD_FOR: u64 = 3600;
-/// By so many seconds clocks differ that are right.
+/// How far correct clocks may differ.
 const SKEW: u64 = 60;
 
-/// What can be said before anything is read.
+/// Runs the checks of `--epoch` and the clock that do not need the source.
 pub(super) fn check_wish(founding: &Founding, now: Timestamp) -> Result<(), String> {
     let now = next_second(now);
     match founding.epoch {
-        None if founding.founders.len() > 1 => {
-            Err(format!("all founders must begin with the same epoch: give each of them --epoch {now}"))
-        }
-        Some(epoch) if epoch.0.abs_diff(now.0) > GOOD_FOR => Err(format!(
-            "--epoch is the time of this restore in seconds since 1970, and {epoch} is more than an hour from this machine's clock: give all founders --epoch {now}"
+        None if founding.founders.len() > 1 => Err(format!(
+            "all initial members must be restored with the same epoch: give each of them --epoch {now}"
         )),
-        _ if now > Epoch::LAST => Err("this machine's clock is centuries ahead: set it".into()),
+        Some(epoch) if epoch.0.abs_diff(now.0) > GOOD_FOR => Err(format!(
+            "--epoch is the time of this restore in seconds since 1970, and {epoch} is more than an hour from this machine's clock: give all initial members --epoch {now}"
+        )),
+        _ if now > Epoch::LAST => Err("this machine's clock is centuries ahead: correct the clock".into()),
         _ => Ok(()),
     }
 }
 
-/// The epoch for a state that was `written` last at that time, and can be followed by the `earliest`.
+/// Chooses the epoch for a state that was last modified at `written` and whose next epoch is at least `earliest`.
 pub(super) fn choose(
     wish: Option<Epoch>,
     now: Timestamp,
@@ -34,12 +35,12 @@ pub(super) fn choose(
     let (now, known) = (next_second(now), next_second(written).max(earliest));
     match wish {
         Some(epoch) if epoch < earliest => Err(format!(
-            "this state has numbers of epoch {epoch} or later already: give --epoch {}",
+            "this state already has revisions of epoch {epoch} or later: use --epoch {}",
             earliest.max(now)
         )),
         Some(epoch) => Ok(epoch),
         None if known.0 > now.0 + SKEW => Err(format!(
-            "this machine's clock is {} s behind the last write, so new tokens might not be greater than old ones: set the clock. If it is right, give --epoch {now}",
+            "this machine's clock is {} s behind the last write, so new fencing tokens might not be greater than old ones: correct the clock. If the clock is right, use --epoch {now}",
             known.0 - now.0
         )),
         None => Ok(now.max(earliest)),
@@ -69,7 +70,11 @@ mod tests {
         assert_eq!(choose(None, NOW, hour_ago, Epoch(1)), Ok(NEXT));
         assert_eq!(choose(None, NOW, NOW, Epoch(NEXT.0 + 1)), Ok(Epoch(NEXT.0 + 1)), "restored a moment ago");
         assert!(choose(None, NOW, in_an_hour, Epoch(1)).unwrap_err().contains("3600 s behind"));
-        assert_eq!(choose(Some(NEXT), NOW, in_an_hour, Epoch(1)), Ok(NEXT), "the old cluster's was wrong");
+        assert_eq!(
+            choose(Some(NEXT), NOW, in_an_hour, Epoch(1)),
+            Ok(NEXT),
+            "the old cluster's clock was wrong"
+        );
         assert!(choose(Some(NEXT), NOW, NOW, Epoch(NEXT.0 + 9)).unwrap_err().contains("--epoch 1800000010"));
     }
 

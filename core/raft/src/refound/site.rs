@@ -1,7 +1,7 @@
-//! The directory that a new cluster is made in, marked as unfinished until it has its identity.
+//! The directory that a restore writes to. A marker file flags it as unfinished until it has an identity.
 //!
-//! The mark is on the disk before anything else, and locked while somebody works. So what lies beside a mark that nobody
-//! holds is left over from an attempt that was cut short: no node starts on it, and the next attempt removes it.
+//! The marker is made durable first, and is locked while the restore runs. Files next to an unlocked marker are
+//! therefore left over from an interrupted attempt: no node starts on them, and the next attempt removes them.
 
 use std::any::Any;
 use std::io;
@@ -14,30 +14,32 @@ use crate::{identity, key, opening};
 
 const MARK: &str = "RESTORING";
 
-/// What to say of a directory without an identity, if it has the mark.
+/// Returns the error for a directory without an identity, if it has the marker.
 pub(crate) fn unfinished(data: &Path) -> Option<StartError> {
-    let reason = "a `coracle snapshot restore` or `coracle recover` into it has not finished. Unless that is still running, repeat it: it begins anew there";
+    let reason = "a `coracle snapshot restore` or `coracle recover` into this directory has not finished. Unless it is still running, run it again to start over";
     let names = files::current().list(data).ok()?;
     names.iter().any(|name| name == MARK).then(|| failed(data, &reason))
 }
 
-/// See the module.
+/// A directory that is locked and marked as the target of a restore.
 pub(super) struct Site<'a> {
     data: &'a Path,
     _lock: Box<dyn Any + Send + Sync>,
 }
 
 impl<'a> Site<'a> {
-    /// Take a directory that is absent, empty or unfinished. Any other stays as it is.
+    /// Locks, marks and clears a directory that is absent, empty or unfinished. Fails without changing any other.
     pub(super) fn take(data: &'a Path) -> Result<Self, StartError> {
         let (files, mark) = (files::current(), data.join(MARK));
         opening::create_private(data).map_err(|error| failed(data, &error))?;
         check_vacant(data)?;
         let lock = files.lock(&mark).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => failed(data, &"another restore or recovery is writing into it"),
+            io::ErrorKind::WouldBlock => {
+                failed(data, &"another restore or recovery is writing into this directory")
+            }
             _ => failed(data, &error),
         })?;
-        // Another one may have finished between the look and the lock.
+        // Another restore may have finished between the check and the lock.
         check_vacant(data).inspect_err(|_| drop(files.remove(&mark)))?;
         let marked = files.open_as(&mark, Open::Either).and_then(|_| files.sync_dir(data));
         let site = Self { data, _lock: lock };
@@ -45,12 +47,12 @@ impl<'a> Site<'a> {
         Ok(site)
     }
 
-    /// It has its identity, beside which a mark means nothing.
+    /// Removes the marker. A failure is harmless, because the marker is ignored once there is an identity.
     pub(super) fn finish(self) {
         let _ = files::current().remove(&self.data.join(MARK));
     }
 
-    /// Leave it empty, or else marked.
+    /// Empties the directory. If that fails, the marker stays.
     pub(super) fn abandon(self) {
         if self.clear().is_ok() {
             self.finish();
@@ -72,10 +74,10 @@ fn check_vacant(data: &Path) -> Result<(), StartError> {
     let has = |wanted| names.iter().any(|name| name == wanted);
     let is_ours = |name: &str| has(MARK) && (name == MARK || opening::is_forgotten(name));
     let held = match names.iter().find(|name| !is_ours(name) && !key::is_of_volume(name.as_ref())) {
-        _ if has(identity::FILE) => "the data of a node, or a restore that has finished",
+        _ if has(identity::FILE) => "a node's data or a completed restore",
         Some(name) => name,
         None => return Ok(()),
     };
-    let advice = "Move that away, or choose another directory with --data";
-    Err(failed(data, &format_args!("it is not empty: it holds {held}. {advice}")))
+    let advice = "Move the contents away, or choose another directory with --data";
+    Err(failed(data, &format_args!("the directory is not empty: it contains {held}. {advice}")))
 }

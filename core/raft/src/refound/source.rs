@@ -1,4 +1,4 @@
-//! What a new cluster is made from, read into the checkpoint of its directory and into memory.
+//! Reads the source of a restore into the new directory's checkpoint and into memory.
 
 use std::io;
 use std::path::Path;
@@ -18,12 +18,12 @@ use crate::shared::{Applied, Shared};
 use crate::snapshot;
 use crate::types::Member;
 
-/// See the module.
+/// The data from which a new cluster is created.
 #[derive(Debug, Clone, Copy)]
 pub enum Source<'a> {
-    /// A file that a node has given out.
+    /// A snapshot file that was saved from a node.
     Snapshot(&'a Path),
-    /// A data directory that nobody is using: all that is in its log, whether it was known to be acknowledged or not.
+    /// A data directory that is not in use. All entries in its log are applied, even those not known to be committed.
     Directory(&'a Path),
 }
 
@@ -31,9 +31,9 @@ pub enum Source<'a> {
 pub(super) struct State {
     pub store: Store,
     pub position: Position,
-    /// The last one that is known of.
+    /// The highest known term.
     pub term: u64,
-    /// Whose it was, as far as it says.
+    /// The member that owned the source, if the source records it.
     pub own: Member,
 }
 
@@ -71,7 +71,7 @@ async fn of_directory(
     program: fn() -> Box<dyn Program>,
 ) -> Result<(Arc<Disk>, State), StartError> {
     let old = Identity::read(from).map_err(StartError::Data)?;
-    let foreign = || failed(from, &"it has no IDENTITY: not a Coracle data directory");
+    let foreign = || failed(from, &"there is no IDENTITY file, so this is not a Coracle data directory");
     let old = old.ok_or_else(|| unfinished(from).unwrap_or_else(foreign))?;
     let mut log = open_log(from, &old)?;
     copy(&from.join("state"), &data.join("state")).map_err(|error| failed(data, &error))?;
@@ -87,7 +87,10 @@ async fn of_directory(
         for entry in &entries {
             apply_entry(&shared, &mut applied, entry, false);
             if applied.store.level() > crate::world::newest_level() {
-                return Err(failed(from, &"written by a newer version: recover it with that one"));
+                return Err(failed(
+                    from,
+                    &"written by a newer version: run `coracle recover` with that version",
+                ));
             }
         }
         next += entries.len().max(1) as u64;

@@ -1,10 +1,10 @@
-//! All that a node asks of the machine it runs on: tasks, threads, sockets, files, the wall clock, randomness.
+//! The runtime abstraction: a node's only access to tasks, threads, sockets, files, the wall clock and randomness.
 //!
-//! The answers come from tokio and the operating system, unless a [`Simulated`] process has been entered on this thread.
-//! Only the feature `simulation` can do that; without it the choice is made at compile time. Monotonic time needs nothing
-//! here: it is `tokio::time::Instant`, whose clock a simulation moves by itself.
+//! Calls go to tokio and the operating system, unless this thread has entered a [`SimulatedProcess`]. That requires
+//! the feature `simulation`; without it, the choice is made at compile time. Monotonic time needs no wrapper: it is
+//! `tokio::time::Instant`, whose clock the simulation controls.
 //!
-//! `tests/tests/tidy` keeps this crate and `server/app` from going around it (ADR 0021).
+//! `tests/tests/tidy` checks that this crate and `server/app` do not bypass this module (ADR 0021).
 
 pub(crate) mod priority;
 mod runtime;
@@ -35,22 +35,22 @@ pub(crate) use thread::{Bell, Thread, disk_time};
 
 /// One process of a simulation.
 pub trait Simulated {
-    /// Run a task for as long as the process lives.
+    /// Runs a task for as long as the process lives.
     fn spawn(&self, task: BoxFuture<'static, ()>);
     fn random(&self) -> u64;
     fn wall(&self) -> Timestamp;
     fn files(&self) -> Arc<dyn Files>;
-    /// How long the next piece of blocking work takes.
+    /// Returns how long the next blocking operation takes.
     fn disk_time(&self) -> Duration;
     /// Whether the disk is stalled, which also holds up work that has already begun.
     fn is_disk_stalled(&self) -> bool;
     /// # Errors
-    /// If the address is taken.
+    /// If the address is in use.
     fn listen(&self, address: SocketAddr) -> io::Result<Arrivals>;
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Connection>>;
-    /// The highest level of the log that the simulated build knows.
+    /// Returns the highest feature level that the simulated build supports.
     fn newest_level(&self) -> Level;
-    /// An entry has been applied, and has left this state.
+    /// Called after an entry has been applied, with the resulting state.
     fn applied(&self, entry: &Entry, reply: &Reply, store: &Store);
 }
 
@@ -59,7 +59,7 @@ thread_local! {
     static ENTERED: std::cell::RefCell<Option<Rc<dyn Simulated>>> = const { std::cell::RefCell::new(None) };
 }
 
-/// From now on this thread runs that process, or none. Answers which it ran before.
+/// Makes this thread run as `process`, or as no simulated process. Returns the previous one.
 #[cfg(feature = "simulation")]
 #[must_use]
 pub fn enter(process: Option<Rc<dyn Simulated>>) -> Option<Rc<dyn Simulated>> {
@@ -74,7 +74,7 @@ pub(crate) fn simulated() -> Option<Rc<dyn Simulated>> {
     None
 }
 
-/// A random value, good for secrets.
+/// Returns a random value that is suitable for secrets.
 #[must_use]
 pub fn random<T>() -> T
 where
@@ -86,7 +86,7 @@ where
     }
 }
 
-/// The wall clock. Goes wherever the operating system's clock goes.
+/// Returns the wall-clock time. It jumps when the operating system's clock does.
 #[must_use]
 pub fn wall() -> Timestamp {
     if let Some(process) = simulated() {
@@ -96,7 +96,7 @@ pub fn wall() -> Timestamp {
     Timestamp(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Milliseconds since the machine was started, asleep or not; `None` where nobody says so.
+/// Returns the milliseconds since the machine booted, including suspended time. `None` if the system does not report it.
 pub(crate) fn uptime() -> Option<i64> {
     if simulated().is_some() {
         return None;
@@ -106,7 +106,7 @@ pub(crate) fn uptime() -> Option<i64> {
     Some(seconds.parse::<i64>().ok()? * 1000 + hundredths.parse::<i64>().ok()? * 10)
 }
 
-/// The highest level of the log that this build can apply. A simulation also plays older builds.
+/// Returns the highest feature level that this build supports. A simulation can also act as an older build.
 pub(crate) fn newest_level() -> Level {
     simulated().map_or(Level::NEWEST, |process| process.newest_level())
 }

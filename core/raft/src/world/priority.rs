@@ -1,4 +1,4 @@
-//! Priority of threads whose work may wait.
+//! Lowers the priority of background threads, so that they do not delay requests.
 
 use std::cell::Cell;
 use std::io;
@@ -7,42 +7,42 @@ use std::time::{Duration, Instant};
 
 use super::simulated;
 
-/// So much nicer than the others a thread gets a tenth of a core that they want all of, and the whole of one that nobody
-/// wants.
+/// With this nice increment, a thread gets a tenth of a contended core, and all of an idle one.
 #[cfg(target_os = "linux")]
 const NICER: i32 = 10;
-/// So long it runs without a rest, and so long it rests. A thread that wakes up waits for the end of the slice of whoever
-/// runs on its core, however nice that one is; a request passes a dozen such threads, on all nodes.
+/// A background thread runs for this long and then pauses for as long. A thread that wakes up must wait until the
+/// running thread's scheduler slice ends, whatever its nice value, and a request passes through a dozen such threads
+/// across all nodes.
 const TURN: Duration = Duration::from_micros(200);
-/// The rest of a thread that [hurries](hurry). Whoever waits for its core gets it all the same, after one turn at most.
+/// The pause after [`shorten_pauses`]. A thread that waits for the core still gets it after at most one time slice.
 const SHORT_REST: Duration = Duration::from_micros(10);
 
 thread_local! {
     static REST: Cell<Duration> = const { Cell::new(TURN) };
-    /// Since when the thread has run, if it gives way.
+    /// When this thread last resumed, if it is a background thread.
     static RUNNING: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// From here on the calling thread gives way to those that somebody waits for: the log's, and the runtime's. A thread
-/// cannot take this back without rights, so it is never one that is shared.
+/// Makes the calling thread yield to those on the request path: the log thread and the async runtime. Undoing this
+/// needs privileges, so never call it on a shared thread.
 pub fn give_way() {
     if simulated().is_some() {
         return;
     }
-    // Linux counts the priority by thread, and `None` is the calling one. Refused, the work is done all the same.
+    // On Linux the priority is per thread, and `None` means the calling one. A failure is harmless.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::getpriority_process(None)
         .and_then(|nice| rustix::process::setpriority_process(None, nice + NICER));
     RUNNING.set(Some(Instant::now()));
 }
 
-/// From here on the calling thread rests only for a moment, so it gets most of an idle core instead of less than half:
-/// somebody waits for the end of its work, too.
+/// Makes the calling thread pause only briefly, so that it gets most of an idle core instead of less than half. Use
+/// it for background work that a client is waiting for.
 pub fn hurry() {
     REST.set(SHORT_REST);
 }
 
-/// To be called again and again in the middle of long work: rests if it is time, on a thread that gives way.
+/// Pauses a background thread if its time slice is over. Call it frequently during long-running work.
 pub fn rest() {
     if RUNNING.get().is_some_and(|since| since.elapsed() >= TURN) {
         thread::sleep(REST.get());
@@ -50,10 +50,10 @@ pub fn rest() {
     }
 }
 
-/// Do this work on a thread of its own that gives way, and wait for it.
+/// Runs `work` on a new low-priority thread, and blocks until it is done.
 ///
 /// # Errors
-/// If the system gives no thread, or the work panics.
+/// If the thread cannot be spawned, or `work` panics.
 pub fn in_background<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> io::Result<T> {
     if simulated().is_some() {
         return Ok(work());
@@ -76,7 +76,7 @@ mod tests {
         let nice = || rustix::process::getpriority_process(None).unwrap();
         let before = nice();
         let inside = in_background("test", nice).unwrap();
-        // 19 is the nicest there is.
+        // 19 is the highest nice value.
         assert_eq!((inside, nice()), ((before + NICER).min(19), before));
     }
 
@@ -87,7 +87,7 @@ mod tests {
             rest();
             RUNNING.get() != before
         };
-        assert!(!rested(), "nobody waits for this thread");
+        assert!(!rested(), "this is not a background thread");
         let (at_once, later) = in_background("test", || {
             RUNNING.set(Some(Instant::now() + Duration::from_mins(1)));
             let at_once = rested();

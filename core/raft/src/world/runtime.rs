@@ -1,4 +1,4 @@
-//! The world as openraft sees it: tokio, with the tasks and the randomness of this module.
+//! Adapts this module's tasks and randomness to openraft's runtime interface. Everything else is delegated to tokio.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use tokio::time::{Sleep, Timeout};
 
 use super::Task;
 
-/// Makes a generator from a seed, in the version of `rand` that openraft is built with.
+/// Creates a seeded generator with the version of `rand` that openraft is built with.
 type Seeded = DeterministicRng<TokioRuntime>;
 
-/// See the module.
+/// The async runtime on which openraft runs. It works both in production and in the simulation.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 

@@ -1,4 +1,4 @@
-//! Sockets between peers.
+//! The sockets between peers, which are either TCP or simulated.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use super::simulated;
 
-/// Bytes in both directions.
+/// A bidirectional byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Duplex for T {}
@@ -17,7 +17,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Duplex for T {}
 /// A connection that is ready for frames.
 pub type Connection = Box<dyn Duplex>;
 
-/// The connections that come to a simulated port, and where from.
+/// The incoming connections of a simulated port, with their source addresses.
 pub type Arrivals = mpsc::UnboundedReceiver<(Connection, SocketAddr)>;
 
 /// A connection before TLS.
@@ -35,7 +35,7 @@ impl Socket {
         }
     }
 
-    /// Shake hands, if it is a real one.
+    /// Runs the TLS negotiation `shake` on a real socket. A simulated one is returned as it is.
     pub(crate) async fn secure<S, F>(self, shake: impl FnOnce(TcpStream) -> F) -> io::Result<Connection>
     where
         S: Duplex + 'static,
@@ -48,7 +48,7 @@ impl Socket {
     }
 }
 
-/// An open port.
+/// A listening socket.
 pub enum Listener {
     Native(TcpListener),
     Simulated(SocketAddr, Arrivals),

@@ -1,4 +1,4 @@
-//! Tasks, and blocking work beside them.
+//! Spawns async tasks and blocking work.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -10,7 +10,7 @@ use tokio::task::{JoinError, JoinHandle};
 
 use super::{disk_time, simulated};
 
-/// A task, and the future of its result. It runs on when this is dropped.
+/// A handle to a task, and a future of its result. Dropping it does not cancel the task.
 pub struct Task<T>(Handle<T>);
 
 enum Handle<T> {
@@ -18,7 +18,7 @@ enum Handle<T> {
     Simulated(oneshot::Receiver<T>, AbortHandle),
 }
 
-/// Start a task.
+/// Spawns a task.
 pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
     let Some(process) = simulated() else { return Task(Handle::Native(tokio::spawn(work))) };
     let (done, result) = oneshot::channel();
@@ -27,7 +27,7 @@ pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) 
     Task(Handle::Simulated(result, abort))
 }
 
-/// Start work that blocks, on another thread than those that serve.
+/// Spawns blocking work on a thread that does not serve requests.
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
     if simulated().is_none() {
         return Task(Handle::Native(tokio::task::spawn_blocking(work)));
@@ -38,17 +38,18 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     })
 }
 
-/// The same, waited for as if it were done here: its panic is the caller's.
+/// Runs blocking work on another thread and returns its result. A panic is propagated to the caller.
 pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime ends, and with it whoever waits.
+        // The runtime is shutting down, which also cancels the caller.
         Err(_) => std::future::pending().await,
     }
 }
 
-/// The same, one after the other: for what takes milliseconds, and what hundreds may ask for at once.
+/// Like [`run_blocking`], but one call at a time. Use it for work that takes milliseconds and that hundreds of
+/// clients may request at once.
 pub async fn aside_in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     static TURN: Semaphore = Semaphore::const_new(1);
     // Simulated processes must share nothing.
@@ -64,7 +65,7 @@ impl<T> Task<T> {
         }
     }
 
-    /// End it where it next waits, and wait until it is gone.
+    /// Cancels the task at its next await point, and waits until it has ended.
     pub(crate) async fn abort(self) {
         match self.0 {
             Handle::Native(task) => {
@@ -85,7 +86,7 @@ impl<T> Future for Task<T> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut self.0 {
             Handle::Native(task) => task.poll_unpin(context),
-            // A simulated task has no result only if its process ends, and with it whoever waits.
+            // A simulated task lacks a result only if its process has ended, which also ends the waiter.
             Handle::Simulated(result, _) => {
                 ready!(result.poll_unpin(context)).map_or(Poll::Pending, |output| Poll::Ready(Ok(output)))
             }

@@ -1,7 +1,8 @@
-//! Threads that write to the disk, and how they wait.
+//! Dedicated threads for disk IO, and the signal that wakes them.
 //!
-//! Their work is written as a future, so that a simulation can run it as a task. It may await [`Bell::wait`] and
-//! [`disk_time`], and nothing else: on a real thread the first blocks and the second is nothing, so one poll runs it all.
+//! A thread's work is written as a future, so that the simulation can run it as a task. It may await only
+//! [`WakeSignal::wait`] and [`simulated_disk_delay`]. On a real thread the first blocks and the second returns at once,
+//! so a single poll runs the whole future.
 
 use std::io;
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -13,7 +14,7 @@ use tokio::sync::Notify;
 
 use super::simulated;
 
-/// A thread with work of its own.
+/// A dedicated thread, or a task in the simulation.
 pub struct Thread(Option<JoinHandle<()>>);
 
 impl Thread {
@@ -22,11 +23,11 @@ impl Thread {
             process.spawn(work.boxed());
             return Ok(Self(None));
         }
-        let run = || work.now_or_never().expect("a thread awaits only what blocks");
+        let run = || work.now_or_never().expect("an IO thread awaits only futures that block");
         Ok(Self(Some(thread::Builder::new().name(name.to_owned()).spawn(run)?)))
     }
 
-    /// Block until it has ended, unless it is the caller. A simulated one ends in its own time.
+    /// Blocks until the thread has ended, unless it is the calling thread. Does not wait for a simulated one.
     pub fn join(&mut self) {
         if let Some(thread) = self.0.take()
             && thread.thread().id() != thread::current().id()
@@ -36,7 +37,7 @@ impl Thread {
     }
 }
 
-/// Wakes one thread. A ring while it does not wait ends its next wait.
+/// Wakes one thread. A notification that arrives while the thread is not waiting ends its next wait.
 #[derive(Default)]
 pub struct Bell {
     rung: Mutex<bool>,
@@ -53,7 +54,7 @@ impl Bell {
         self.native.notify_one();
     }
 
-    /// Wait for a ring, for ever without `patience`. False if none came.
+    /// Waits for a notification, for at most `max_wait` if that is set. Returns `false` on timeout.
     pub async fn wait(&self, patience: Option<Duration>) -> bool {
         if simulated().is_some() {
             let patience = patience.unwrap_or(Duration::MAX);
@@ -72,7 +73,8 @@ impl Bell {
     }
 }
 
-/// Stands before work of the disk. A real disk takes its time by blocking; a simulated one takes it here, while others run.
+/// Await this before a disk operation. In the simulation, it waits for the disk's latency while other tasks run. In
+/// production it returns at once, because the operation itself blocks.
 pub async fn disk_time() {
     let time = simulated().map_or(Duration::ZERO, |process| process.disk_time());
     if !time.is_zero() {

@@ -1,4 +1,4 @@
-//! A file as readers see it, and as a power cut leaves it.
+//! The contents of a simulated file: what readers see, and what survives a power failure.
 
 use rand::Rng;
 
@@ -33,17 +33,17 @@ impl Contents {
         }
     }
 
-    /// What was not synced stays visible, and will never be written.
+    /// Simulates a failed sync: the unsynced data stays visible, but will never become durable.
     pub(super) fn fail_sync(&mut self) {
         self.unsynced.clear();
     }
 
-    /// Another file that durably holds what is visible in this one.
+    /// Returns a copy in which everything that is visible in this file is durable.
     pub(super) fn copy(&self) -> Self {
         Self { visible: self.visible.clone(), durable: self.visible.clone(), unsynced: Vec::new() }
     }
 
-    /// Each sector and each length that was not synced is `kept` with this probability.
+    /// Simulates a power failure. Each unsynced sector and length change survives with the probability `kept`.
     pub(super) fn lose_power(&mut self, kept: f64, random: &mut impl Rng) {
         for change in std::mem::take(&mut self.unsynced) {
             let parts = match change {

@@ -1,4 +1,4 @@
-//! All that a simulated disk holds, and how an operation on it goes: whole, in part or not at all.
+//! The state of a simulated disk, and the logic that lets an operation take effect fully, partly or not at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,13 +12,13 @@ use super::contents::Contents;
 use super::pages::Change;
 use super::{Loss, Operation};
 
-/// A file, whatever its name.
+/// Identifies a file independently of its name, like an inode number.
 pub(super) type Id = u64;
 
 #[derive(Debug)]
 pub(super) struct Disk {
     random: SmallRng,
-    /// Handles of an earlier generation are dead: their process died.
+    /// Incremented at each restart. Handles from an earlier generation are invalid, because their process has died.
     pub(super) generation: u64,
     pub(super) files: BTreeMap<Id, Contents>,
     /// The file of each handle.
@@ -42,7 +42,7 @@ pub(super) struct Disk {
 pub(super) enum NameChange {
     Set(PathBuf, Id),
     Rename(PathBuf, PathBuf),
-    /// This name and all below it.
+    /// Removes this path and everything under it.
     Remove(PathBuf),
 }
 
@@ -121,7 +121,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Count an operation. If the machine crashes in it, it goes on in part and fails at its [end](Self::end).
+    /// Counts an operation. If the machine crashes during it, it takes partial effect and fails at its [end](Self::end).
     pub(super) fn begin(&mut self, operation: Operation) -> io::Result<()> {
         if self.crash_at == Some(self.operations) {
             self.crashed = true;
@@ -144,7 +144,7 @@ impl Disk {
         Ok(())
     }
 
-    /// How many steps of the operation under way take effect.
+    /// Returns how many steps of the current operation take effect.
     pub(super) fn done_of(&mut self, steps: usize) -> usize {
         if self.crashed { self.random.random_range(0..=steps) } else { steps }
     }
@@ -173,7 +173,7 @@ impl Disk {
         if self.directories.contains(dir) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
-    /// An empty file that has no name yet.
+    /// Adds an empty file that has no name yet.
     pub(super) fn add(&mut self) -> Id {
         let file = self.files.last_key_value().map_or(0, |(last, _)| last + 1);
         self.files.insert(file, Contents::default());
@@ -201,7 +201,7 @@ impl Disk {
         self.end()
     }
 
-    /// The journal is one: every earlier change of names becomes durable, in whichever directory.
+    /// Makes all earlier name changes durable, in every directory, because the file system has a single journal.
     pub(super) fn sync_names(&mut self) {
         for change in self.unsynced_names.drain(..) {
             change.apply(&mut self.durable_names);
@@ -219,7 +219,7 @@ impl Disk {
         }
     }
 
-    /// Free the files that nobody can reach, not even after a power cut.
+    /// Frees the files that have no handle and no name, and cannot regain one after a power failure.
     fn sweep(&mut self) {
         let mut kept: BTreeSet<&Id> = self.durable_names.values().chain(&self.open).collect();
         for change in &self.unsynced_names {

@@ -22,7 +22,7 @@ fn size(bytes: u64) -> io::Result<usize> {
 }
 
 impl SimFile {
-    /// The disk, as long as the process that opened the file lives.
+    /// Locks the disk. Fails if the process that opened the file has died.
     fn disk(&self) -> io::Result<MutexGuard<'_, Disk>> {
         let disk = self.disk.disk();
         disk.alive(self.generation)?;
@@ -86,7 +86,7 @@ impl File for SimFile {
     }
 }
 
-/// Without redb's locks: that of the log keeps a second process out of a directory.
+/// redb's file locks are not implemented, because the log's lock already keeps a second process out of the directory.
 impl StorageBackend for SimFile {
     fn len(&self) -> io::Result<u64> {
         File::len(self)

@@ -1,9 +1,9 @@
-//! A disk in memory that behaves as badly as a real one may.
+//! An in-memory disk for tests that can fail in all the ways in which a real one can.
 //!
-//! What was not synced may be lost at a power cut, sector by sector and in any order; names not synced are lost
-//! from the latest backwards (file systems journal them in order). A write can be cut in its middle, an operation
-//! can fail, the disk can run full. After a failed sync the data stays visible but will never be written, as on
-//! Linux. Directories are durable at once. The same seed and the same operations give the same outcome.
+//! On a power failure, unsynced data may be lost sector by sector and in any order. Unsynced name changes are lost
+//! newest first, because file systems journal them in order. A write can be torn, an operation can fail, and the disk
+//! can fill up. After a failed sync the data stays visible but never becomes durable, as on Linux. Directories are
+//! durable at once. The same seed and the same operations give the same outcome.
 
 mod contents;
 mod disk;
@@ -21,7 +21,7 @@ use rand::rngs::SmallRng;
 
 use self::disk::Disk;
 
-/// Operations that can fail. All but reads are counted, and the machine can crash in them.
+/// The operations that can fail. All but reads are counted, and the machine can crash during them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     Create,
@@ -29,48 +29,48 @@ pub enum Operation {
     Remove,
     SyncDir,
     Write,
-    /// Reserving room, or setting the length.
+    /// Reserving space, or setting the length.
     Allocate,
     Sync,
     Read,
 }
 
-/// What a restart finds of that which was not synced.
+/// How much of the unsynced data is lost at a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// Everything is there: only the process died.
+    /// Nothing is lost, as when only the process dies.
     Nothing,
-    /// A random part is there: the power failed.
+    /// A random part is lost, as in a power failure.
     Some,
-    /// None of it is there.
+    /// All of it is lost.
     All,
 }
 
-/// The disk. Clones are the same disk.
+/// A simulated disk. Clones refer to the same disk.
 #[derive(Debug, Clone)]
 pub struct SimDisk(Arc<Mutex<Disk>>);
 
 impl SimDisk {
-    /// An empty, healthy disk that has no limit and says no size.
+    /// Creates an empty, healthy disk that has no capacity limit and reports no size.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(Disk::new(SmallRng::seed_from_u64(seed)))))
     }
 
-    /// Another disk of the same capacity, healthy, that durably holds what is visible on this one now.
+    /// Returns a healthy disk of the same capacity that durably holds what is currently visible on this one.
     #[must_use]
     pub fn copy(&self) -> Self {
         Self(Arc::new(Mutex::new(self.disk().copy())))
     }
 
-    /// Stop everything in the middle of the `n`-th counted operation from now (0 is the next): it takes partial
-    /// effect, it and all later ones fail until [`SimDisk::restart`].
+    /// Crashes during the `n`-th counted operation from now (0 is the next). That operation takes partial effect, and
+    /// it and all later ones fail until [`SimDisk::restart`].
     pub fn crash_after(&self, n: u64) {
         let mut disk = self.disk();
         disk.crash_at = Some(disk.operations + n);
     }
 
-    /// Stop everything now.
+    /// Crashes now.
     pub fn crash(&self) {
         self.disk().crashed = true;
     }
@@ -81,54 +81,54 @@ impl SimDisk {
         self.disk().crashed
     }
 
-    /// Counted operations so far.
+    /// Returns the number of counted operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.disk().operations
     }
 
-    /// Let the `n`-th operation of this sort from now (0 is the next) fail without effect; a sync that fails also
-    /// forgets for good what it should have written.
+    /// Makes the `n`-th operation of this kind from now (0 is the next) fail without effect. After a failed sync, the
+    /// data that it should have written never becomes durable.
     pub fn fail(&self, operation: Operation, n: u64, error: io::ErrorKind) {
         self.disk().failing.push((operation, n, error));
     }
 
-    /// How many operations have failed in that way.
+    /// Returns how many operations have failed because of [`SimDisk::fail`].
     #[must_use]
     pub fn failed(&self) -> u64 {
         self.disk().failed
     }
 
-    /// Call off what [`SimDisk::crash_after`] and [`SimDisk::fail`] have not done yet.
+    /// Cancels the pending effects of [`SimDisk::crash_after`] and [`SimDisk::fail`].
     pub fn heal(&self) {
         let mut disk = self.disk();
         disk.crash_at = None;
         disk.failing.clear();
     }
 
-    /// From now on what is written over needs room as if it were new, as on btrfs.
+    /// Makes overwriting need as much free space as new data, as on Btrfs.
     pub fn copy_on_write(&self) {
         self.disk().copying = true;
     }
 
-    /// Give the disk a size, which limits what is [used](SimDisk::used); `None` lifts the limit.
+    /// Sets the limit on the [used](SimDisk::used) space in bytes. `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.disk().capacity = bytes;
     }
 
-    /// Let each sync of a file take this long.
+    /// Makes each sync of a file take this long.
     pub fn set_sync_latency(&self, latency: Duration) {
         self.disk().sync_latency = latency;
     }
 
-    /// Room that the files with a name or a handle take: whole pages, reserved or written.
+    /// Returns the bytes used by files that have a name or a handle, in whole pages that are reserved or written.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.disk().used()
     }
 
-    /// Come back after a crash or a plain end of the process; what was not synced fares as `loss` says. All
-    /// handles and locks are dead, all faults are gone.
+    /// Restarts after a crash or a normal exit. `loss` decides what happens to unsynced data. All handles and locks
+    /// become invalid, and all pending faults are cancelled.
     pub fn restart(&self, loss: Loss) {
         self.heal();
         self.disk().restart(loss);
@@ -141,7 +141,7 @@ impl SimDisk {
         disk.names.get(path).map(|file| disk.files[file].visible.to_vec())
     }
 
-    /// Replace the contents of a file, durably, behind everybody's back; create it if need be.
+    /// Durably replaces or creates a file, bypassing open handles and fault injection.
     pub fn set_contents(&self, path: &Path, bytes: &[u8]) {
         let mut disk = self.disk();
         disk.sync_names();
@@ -152,7 +152,7 @@ impl SimDisk {
         disk.durable_names.insert(path.to_owned(), file);
     }
 
-    /// Remove a file, durably, behind everybody's back.
+    /// Durably removes a file, bypassing fault injection.
     pub fn forget(&self, path: &Path) {
         let mut disk = self.disk();
         disk.sync_names();

@@ -1,4 +1,4 @@
-//! The directories of the simulated disk and the names in them.
+//! The directory operations of the simulated disk.
 
 use std::any::Any;
 use std::io;
@@ -11,7 +11,7 @@ use super::{Operation, SimDisk};
 use crate::files::{self, File, Files, Open, Space};
 
 impl SimDisk {
-    /// The disk, unless it has crashed.
+    /// Locks the disk. Fails if it has crashed.
     fn running(&self) -> io::Result<MutexGuard<'_, Disk>> {
         let disk = self.disk();
         disk.alive(disk.generation)?;
@@ -73,7 +73,7 @@ impl Files for SimDisk {
         let mut disk = self.running()?;
         disk.find_dir(dir)?;
         disk.change_name(Operation::Remove, NameChange::Remove(dir.to_owned()))?;
-        // Directories are durable at once, and no file may come back without its own.
+        // Directory changes are durable at once, so a power failure must not bring back a file without its directory.
         disk.sync_names();
         disk.directories.retain(|other| !other.starts_with(dir));
         Ok(())

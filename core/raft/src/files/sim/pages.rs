@@ -1,4 +1,4 @@
-//! The bytes of a file, in pages that are shared between its versions. Zeros take no memory.
+//! Stores the bytes of a simulated file in pages that are shared between its versions. Zeros take no memory.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,27 +10,27 @@ type Page = Arc<[u8]>;
 
 static ZEROS: LazyLock<Page> = LazyLock::new(|| Arc::from([0; PAGE]));
 
-/// One version of a file. A page takes room on the disk once it is reserved or written; the others are holes.
+/// One version of a file. A page uses disk space once it is reserved or written. The other pages are holes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pages {
     length: usize,
     written: BTreeMap<usize, Page>,
-    /// So many pages at the start are reserved.
+    /// The number of reserved pages at the start of the file.
     reserved: usize,
-    /// So many behind those are written.
+    /// The number of written pages after the reserved ones.
     behind: usize,
 }
 
-/// What turns one version into the next.
+/// A modification that turns one version of a file into the next.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
-    /// These bytes of the file, all in one page, become what they are in this page.
+    /// Copies this byte range of the file, which lies within one page, from the given page.
     Write(Range<usize>, Page),
     Length(usize),
     Reserve(usize),
 }
 
-/// `range`, cut at each multiple of `unit`.
+/// Splits `range` at each multiple of `unit`.
 pub(super) fn cut(mut range: Range<usize>, unit: usize) -> impl Iterator<Item = Range<usize>> {
     std::iter::from_fn(move || {
         let piece = range.start..((range.start / unit + 1) * unit).min(range.end);
@@ -39,7 +39,7 @@ pub(super) fn cut(mut range: Range<usize>, unit: usize) -> impl Iterator<Item = 
     })
 }
 
-/// The page that a piece is in, and where in it.
+/// Returns the number of the page that contains `piece`, and the range within that page.
 fn place(piece: &Range<usize>) -> (usize, Range<usize>) {
     (piece.start / PAGE, piece.start % PAGE..piece.start % PAGE + piece.len())
 }
@@ -49,12 +49,12 @@ impl Pages {
         self.length
     }
 
-    /// Bytes of the disk that it takes.
+    /// Returns the disk space that the file occupies, in bytes.
     pub(super) fn taken(&self) -> usize {
         (self.reserved + self.behind) * PAGE
     }
 
-    /// Bytes that it would take more without holes in `range`.
+    /// Returns the additional bytes that filling the holes in `range` would take.
     pub(super) fn holes(&self, range: Range<usize>) -> usize {
         let pages = (range.start / PAGE).max(self.reserved)..range.end.div_ceil(PAGE).max(self.reserved);
         (pages.len() - self.written.range(pages).count()) * PAGE
@@ -75,7 +75,7 @@ impl Pages {
         bytes
     }
 
-    /// The page of `piece` as it would be with `bytes` there.
+    /// Returns the page that contains `piece`, with `bytes` written there.
     pub(super) fn with(&self, piece: &Range<usize>, bytes: &[u8]) -> Page {
         let (number, within) = place(piece);
         let mut page = self.page(number).clone();
