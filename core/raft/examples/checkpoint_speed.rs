@@ -1,8 +1,8 @@
-//! What a checkpoint costs: `cargo run --release -p coracle-raft --example checkpoint_speed -- DIR`.
+//! Measures the cost of checkpoints: `cargo run --release -p coracle-raft --example checkpoint_speed -- DIR`.
 //!
-//! As a loaded server does it: 200 000 puts of 256 B between two checkpoints, of which history keeps the last
-//! 100 000; to few keys, many, and all different. For each: time under the state's lock, processor time of the write
-//! and how long it takes, per put. The directory is used and left behind.
+//! The workload resembles a loaded server: 200,000 puts of 256 B between two checkpoints, of which the history keeps
+//! the last 100,000. It runs with few keys, many keys, and all different keys. For each, it prints the time per put
+//! under the state's lock, on the CPU, and until the write is durable. The directory is overwritten and not cleaned up.
 
 use std::fs;
 use std::path::Path;
@@ -39,7 +39,7 @@ fn put(number: u64) -> Vec<u8> {
     })))
 }
 
-/// Time this thread has had a processor.
+/// Returns the CPU time of this thread.
 fn on_processor() -> Duration {
     let schedule = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     Duration::from_nanos(schedule.split(' ').next().and_then(|text| text.parse().ok()).unwrap_or(0))
@@ -51,7 +51,7 @@ fn measure(dir: &Path, keys: u64) {
     let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
     let (mut locked, mut busy, mut took) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
     let mut next = 0;
-    // The first two fill keys and history, and are not counted.
+    // The first two rounds fill the keys and the history, and are not measured.
     for round in 0..ROUNDS + 2 {
         for _ in 0..PUTS {
             next += 1;

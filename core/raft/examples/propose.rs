@@ -1,5 +1,5 @@
-//! CPU time of one proposal and one read barrier over three nodes in one process, without HTTP: what replication
-//! itself costs. `cargo run --release -p coracle-raft --example propose [SECONDS] [CLIENTS]`
+//! Measures the cost of replication itself: the CPU time of one proposal and one read barrier on three nodes in one
+//! process, without HTTP. `cargo run --release -p coracle-raft --example propose [SECONDS] [CLIENTS]`
 //!
 //! Each node has a runtime of one thread, as in production; clients are spread over the nodes.
 
@@ -25,7 +25,7 @@ fn main() {
     for reads in [false, true] {
         let (operations, cpu) = run(Duration::from_secs(seconds), clients, reads);
         let name = if reads { "read barrier" } else { "put 256 B" };
-        #[allow(clippy::cast_precision_loss, reason = "for people")]
+        #[allow(clippy::cast_precision_loss, reason = "only printed")]
         let (rate, cost) = (operations as f64 / seconds as f64, cpu.as_secs_f64() * 1e6 / operations as f64);
         println!("{name}: {rate:.0}/s, {cost:.1} µs of CPU each, clients and all nodes together");
     }

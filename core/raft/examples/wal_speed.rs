@@ -1,7 +1,7 @@
-//! How fast the log takes entries on this disk: `cargo run --release -p coracle-raft --example wal_speed -- DIR`.
+//! Measures the throughput of the log on a disk: `cargo run --release -p coracle-raft --example wal_speed -- DIR`.
 //!
-//! For a few numbers of entries in flight: entries a second, entries per sync, processor time per entry, and how
-//! long a caller waits. Then how long the log takes to open. The directory is used and left behind.
+//! For several numbers of entries in flight, it prints entries per second, entries per sync, CPU time per entry, and
+//! latency. It then prints how long the log takes to open. The directory is not cleaned up.
 
 #![expect(clippy::cast_precision_loss, reason = "rates are printed, not computed with")]
 
@@ -26,7 +26,7 @@ fn entry(index: u64, command: &Bytes) -> Entry {
     Entry { log_id: LogId::new_term_index(1, index), payload }
 }
 
-/// Processor time of this process, user and system.
+/// Returns the CPU time of this process, user and system.
 fn processor() -> Duration {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
@@ -34,7 +34,7 @@ fn processor() -> Duration {
     Duration::from_millis(ticks * 10)
 }
 
-/// Keep `depth` entries in flight for a while.
+/// Keeps `depth` entries in flight for three seconds, and prints the results.
 async fn drive(wal: &Wal, depth: usize, next: &mut u64) {
     let command = Bytes::from(vec![7; VALUE]);
     let mut wal = wal.clone();

@@ -44,7 +44,8 @@ impl Lead {
         let vote = *state.vote_ref();
         let of_this_term = |id: &&LogId| id.leader_id.term == vote.leader_id.term;
         // A new leader keeps its predecessor's commit index, which may be behind, until its first entry is synced or a
-        // follower acknowledges an append. With stalled disks, that takes longer than `settings::on_elected` delays reads.
+        // follower acknowledges an append. With stalled disks, that takes longer than `settings::on_elected` delays
+        // reads.
         let committed =
             state.cluster_committed().filter(|id| of_this_term(id) || Flaw::ReadAtOldTermCommit.is_on());
         let index = match committed {

@@ -17,7 +17,8 @@ use crate::node::Circumstance;
 const PAUSE: Duration = Duration::from_millis(250);
 /// A node is cut off when it has not reached a majority for this long.
 const ALONE: Duration = Duration::from_millis(2500);
-/// A node is also cut off when it has reached a majority but no leader for this long, which is longer than elections take.
+/// A node is also cut off when it has reached a majority but no leader for this long, which is longer than elections
+/// take.
 const LEADERLESS: Duration = Duration::from_secs(6);
 /// The most time that one failed probe counts for, because this process may have been paused during the probe.
 const STEP: Duration = Duration::from_millis(1500);

@@ -17,7 +17,8 @@ use crate::snapshot::{self, Spool};
 use crate::types::{LogId, SnapshotMeta};
 use crate::world::{self, priority};
 
-/// The space reserved for a checkpoint on a full disk. On a small disk it is the disk size divided by `RESERVE_DIVISOR`.
+/// The space reserved for a checkpoint on a full disk. On a small disk it is the disk size divided by
+/// `RESERVE_DIVISOR`.
 const RESERVE: u64 = 16 << 20;
 const RESERVE_PART: u64 = 32;
 /// How long to wait before retrying a snapshot installation that failed because the disk was full.

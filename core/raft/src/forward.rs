@@ -93,7 +93,8 @@ pub enum Answer {
     Voted(#[n(0)] u64),
     #[n(11)]
     Clock(#[n(0)] Timestamp),
-    /// The settings that the peer's flags set. In response to a change, the conflicting values that all voters' flags set.
+    /// The settings that the peer's flags set. In response to a change, the conflicting values that all voters' flags
+    /// set.
     #[n(12)]
     Settings(#[n(0)] Wishes),
     #[n(13)]

@@ -29,7 +29,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Writes fail until a restored cluster has begun its epoch. That is usually soon, so early clients are made to wait.
+    /// Writes fail until a restored cluster has begun its epoch. That is usually soon, so early clients are made to
+    /// wait.
     async fn wait_for_epoch(&self) {
         let deadline = tokio::time::Instant::now() + self.timing.scale(EPOCH);
         while self.shared.is_epoch_pending()
@@ -39,7 +40,8 @@ impl Inner {
     }
 
     /// Fails if an existing cluster dials this address. Without this check, the first node of a cluster that restarts
-    /// with an empty disk would bootstrap a second cluster at its old address. The other members dial it within moments.
+    /// with an empty disk would bootstrap a second cluster at its old address. The other members dial it within
+    /// moments.
     pub async fn check_that_nobody_misses_it(
         &self,
         identity: &Identity,

@@ -1,10 +1,11 @@
 //! A follower's response to a heartbeat, which does not wait for the fsync of log entries.
 //!
-//! openraft responds to any append only when all entries that it has accepted are durable, so a slow disk would look like a
-//! dead follower. A response that is given here instead acknowledges no entry, and only a vote that is already durable.
+//! openraft responds to any append only when all entries that it has accepted are durable, so a slow disk would look
+//! like a dead follower. A response that is given here instead acknowledges no entry, and only a vote that is already
+//! durable.
 //!
-//! A follower whose disk hangs stops these responses. Otherwise a leader that needs it for a majority would keep its lease
-//! without committing, and the leader's other followers would not vote for a successor.
+//! A follower whose disk hangs stops these responses. Otherwise a leader that needs it for a majority would keep its
+//! lease without committing, and the leader's other followers would not vote for a successor.
 
 use std::time::Duration;
 

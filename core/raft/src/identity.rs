@@ -40,7 +40,8 @@ pub(crate) fn cluster_of<'a>(founders: impl Iterator<Item = &'a Member>, token: 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub format: u32,
-    /// The cluster ID. It is random for a cluster bootstrapped by one node, and derived for one bootstrapped by several.
+    /// The cluster ID. It is random for a cluster bootstrapped by one node, and derived for one bootstrapped by
+    /// several.
     pub cluster: u128,
     pub node: NodeId,
     /// The members that were known when the directory was created. They are dialed until the log has a membership.

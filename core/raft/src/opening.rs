@@ -108,8 +108,8 @@ pub fn forget(data: &Path) {
     }
 }
 
-/// Empty the directory of an initial member that never got an entry from a leader, for example because the other members
-/// rejected its bootstrap, so that it can join under a new id. Any other directory stays as it is. Blocks.
+/// Empty the directory of an initial member that never got an entry from a leader, for example because the other
+/// members rejected its bootstrap, so that it can join under a new id. Any other directory stays as it is. Blocks.
 pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) {
     let Ok(Some(identity)) = Identity::read(data) else { return };
     if !identity.founder || identity.members.len() == 1 || identity.origin != 0 {

@@ -66,7 +66,8 @@ impl Inner {
         }
     }
 
-    /// Sends a query to the leader, and retries until it responds or the deadline passes. The query must be safe to repeat.
+    /// Sends a query to the leader, and retries until it responds or the deadline passes. The query must be safe to
+    /// repeat.
     pub async fn ask_leader(self: &Arc<Self>, ask: Ask, deadline: Instant) -> Result<Answer, Circumstance> {
         let request = Request::Ask(ask.clone());
         // A membership change takes several steps, and a leader deposed between them reports `NotLeader`. So once a

@@ -41,7 +41,8 @@ impl<E: Clone + Send + 'static> ReadBarrier<E> {
         self.waiting.put(Box::new(done));
     }
 
-    /// Runs rounds one at a time, forever. The closure obtains the read index for all reads queued before it was called.
+    /// Runs rounds one at a time, forever. The closure obtains the read index for all reads queued before it was
+    /// called.
     pub async fn serve<F: Future<Output = Round<E>>>(&self, ask: impl Fn() -> F) {
         loop {
             let mut batch = self.waiting.next(ALL).await;

@@ -81,7 +81,8 @@ pub struct Refounded {
     pub name: String,
     /// The last revision of the old state.
     pub revision: Revision,
-    /// The term and index of the last log entry in the state. Of two members, the one with the greater pair has more data.
+    /// The term and index of the last log entry in the state. Of two members, the one with the greater pair has more
+    /// data.
     pub term: u64,
     pub index: u64,
     /// Log time of that state.

@@ -1,7 +1,7 @@
 //! Round trips to the other members: their measurement, and a warning when one is too long for the election timeout.
 //!
-//! The pings also keep all connections between voters open. A vote request must succeed within one election timeout, which on
-//! a slow link leaves no time for TCP, TLS and the greeting.
+//! The pings also keep all connections between voters open. A vote request must succeed within one election timeout,
+//! which on a slow link leaves no time for TCP, TLS and the handshake.
 
 use std::sync::Arc;
 use std::time::Duration;

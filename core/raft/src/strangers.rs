@@ -50,7 +50,8 @@ impl Strangers {
         }
     }
 
-    /// Records a rejection at the address of member `by`, and returns whether it should be logged. Repeats are throttled.
+    /// Records a rejection at the address of member `by`, and returns whether it should be logged. Repeats are
+    /// throttled.
     pub fn is_news(&self, by: NodeId, reject: &Reject) -> bool {
         self.said.is_news((by, discriminant(reject)))
     }

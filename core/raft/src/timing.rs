@@ -1,11 +1,11 @@
 //! The heartbeat interval and the election timeout, and the other timeouts that depend on them.
 //!
-//! The timeout constants in this crate and in the server are written for the default timing. Longer settings extend them
-//! with [`Timing::scale`] or [`Timing::with_round_trips`]. Shorter settings leave them unchanged, because they also allow
-//! for slow disks and busy machines.
+//! The timeout constants in this crate and in the server are written for the default timing. Longer settings extend
+//! them with [`Timing::scale`] or [`Timing::with_round_trips`]. Shorter settings leave them unchanged, because they
+//! also allow for slow disks and busy machines.
 //!
 //! Timing affects availability only, so members may have different values. Reads and session renewals rely on a quorum
-//! round (see `confirm`), never on a lease.
+//! round (see `request::confirm_leader`), never on a lease.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::node::Node;
 /// The Raft timing of one node, in whole milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Time between the leader's heartbeats. It also stands for the expected round trip: see [`Timing::with_round_trips`].
+    /// Time between the leader's heartbeats. It also stands for the expected round trip: see
+    /// [`Timing::with_round_trips`].
     pub heartbeat_interval: Duration,
     /// Lower end of the randomized election timeout. Must be longer than the heartbeat interval.
     pub election_timeout: Duration,
@@ -64,7 +65,8 @@ impl Timing {
         self.with_round_trips(Duration::from_secs(2), 4)
     }
 
-    /// The longest round trip that is reliable. An election takes two, plus fsyncs, and must end within the election timeout.
+    /// The longest round trip that is reliable. An election takes two, plus fsyncs, and must end within the election
+    /// timeout.
     pub(crate) fn max_round_trip(self) -> Duration {
         self.election_timeout * 2 / 5
     }
@@ -74,8 +76,8 @@ impl Timing {
         self.scale(Duration::from_millis(500))
     }
 
-    /// How long a leader may be silent, or without a quorum, before this node stops treating it as the leader. Longer than
-    /// the longest election timeout, so that a healthy cluster never reaches it.
+    /// How long a leader may be silent, or without a quorum, before this node stops treating it as the leader. Longer
+    /// than the longest election timeout, so that a healthy cluster never reaches it.
     pub(crate) fn leader_silence(self) -> Duration {
         self.scale(Duration::from_secs(2))
     }

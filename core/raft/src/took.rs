@@ -15,7 +15,8 @@ use crate::wal::{Append, WalStats};
 pub struct Took {
     #[n(0)]
     line: u64,
-    /// `None` if the followers formed a majority before the leader's own fsync finished, so the entry did not wait for it.
+    /// `None` if the followers formed a majority before the leader's own fsync finished, so the entry did not wait for
+    /// it.
     #[n(1)]
     log: Option<u64>,
     #[n(2)]

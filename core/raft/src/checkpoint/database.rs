@@ -1,4 +1,4 @@
-//! One redb file: rows with a checksum each, and the position they stand at.
+//! One redb database file, which holds checksummed rows and the log position that they represent.
 
 use std::ops::Bound;
 use std::path::PathBuf;
@@ -14,18 +14,18 @@ use crate::world::priority;
 
 type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
 
-/// Format and position. Not one of the store's tables.
+/// The metadata table, which holds the format version and the position. It is not one of the store's tables.
 pub(super) const ABOUT: Definition = TableDefinition::new("about");
 pub(super) const ABOUT_SEED: u8 = 0xff;
 pub(super) const FORMAT_KEY: &[u8] = b"format";
 pub(super) const POSITION_KEY: &[u8] = b"position";
-/// There only between the parts of a write; never on disk, unless redb makes a part durable on its own.
+/// Present only between the parts of a write. It reaches the disk only if redb makes a part durable on its own.
 pub(super) const UNFINISHED_KEY: &[u8] = b"unfinished";
 const PAGE_BYTES: usize = 4096;
-/// Bytes behind each value: CRC32C over table, key length, key and value.
+/// The size of the checksum after each value: a CRC32C over the table, the key length, the key and the value.
 const SEAL: usize = 4;
 
-/// Name of a table on disk and in errors.
+/// Returns the name of a table on disk and in errors.
 pub(crate) fn name(table: Table) -> &'static str {
     match table {
         Table::Head => "head",
@@ -39,7 +39,7 @@ pub(super) fn definition(table: Table) -> Definition {
     TableDefinition::new(name(table))
 }
 
-/// The first damaged byte stops everything: a row is either what was written or an error.
+/// Computes a row's checksum, which ensures that a read returns either what was written or an error.
 fn checksum(table: u8, key: &[u8], value: &[u8]) -> [u8; SEAL] {
     let mut head = [table, 0, 0, 0, 0];
     head[1..].copy_from_slice(&u32::try_from(key.len()).unwrap_or(u32::MAX).to_le_bytes());
@@ -61,30 +61,30 @@ pub(super) fn unseal<'a>(table: u8, key: &[u8], sealed: &'a [u8]) -> Option<&'a 
 /// Table, key and value.
 pub(crate) type RowRef<'a> = (Table, &'a [u8], &'a [u8]);
 
-/// Rows in table and key order that can be taken one at a time.
+/// A cursor over rows in table and key order.
 pub(crate) trait Rows {
-    /// The next row, or none at the (verified) end.
+    /// Returns the next row, or `None` once the end has been reached and verified.
     fn next(&mut self) -> Result<Option<RowRef<'_>>, Error>;
 }
 
-/// Bytes of keys and sealed values that a write has put in, and those that they replaced.
+/// The bytes of keys and checksummed values that a write has inserted, and that it has replaced or removed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Moved {
     pub(super) written: u64,
     pub(super) replaced: u64,
 }
 
-/// One file. redb writes a page twice, and reads it once more, if the page leaves the write buffer (half of the
-/// cache) before its transaction ends. So a long write goes in parts: transactions that are not durable, and a last
-/// one that makes them durable all at once. Between parts the caller must let no [`View`] begin.
+/// One database file. redb writes a page twice, and reads it once more, if the page leaves the write buffer (half
+/// of the cache) before its transaction ends. So a long write is split into parts: non-durable transactions, and a
+/// final one that makes them all durable at once. The caller must not open a [`ReadView`] between parts.
 pub(super) struct Database {
     redb: redb::Database,
     pub(super) path: PathBuf,
-    /// Pages a part may dirty.
+    /// The number of pages that one part may dirty.
     part_pages: usize,
 }
 
-/// Pages a row of so many bytes may dirty, its share of the branches aside.
+/// Returns the number of pages that a row may dirty, not counting branch pages.
 fn pages(key: &[u8], value: Option<&[u8]>) -> usize {
     1 + (key.len() + value.map_or(0, <[u8]>::len)) / PAGE_BYTES
 }
@@ -95,7 +95,7 @@ impl Database {
         Self { redb, path, part_pages: (options.cache_bytes / 4 / PAGE_BYTES).max(1) }
     }
 
-    /// A new file with no rows, durable.
+    /// Creates a durable file with no rows.
     pub(super) fn create(path: PathBuf, options: Options, storage: &dyn Storage) -> Result<Self, Error> {
         let _ = files::current().remove(&path);
         let file = storage.open(&path, true).map_err(Error::io("create", &path))?;
@@ -111,8 +111,8 @@ impl Database {
         Ok(database)
     }
 
-    /// An existing file, every page of it verified against redb's checksums: half a second for a million rows, and
-    /// without it redb may panic on a damaged page instead of reporting it.
+    /// Opens an existing file and verifies every page against redb's checksums. That takes half a second for a million
+    /// rows, but without it redb may panic on a damaged page instead of reporting it.
     pub(super) fn open(path: PathBuf, options: Options, storage: &dyn Storage) -> Result<Self, Error> {
         let file = storage.open(&path, false).map_err(Error::io("open", &path))?;
         // redb would make a new database of an empty file.
@@ -129,8 +129,8 @@ impl Database {
 
     fn begin(&self) -> Result<WriteTransaction, Error> {
         let mut txn = self.redb.begin_write().map_err(Error::redb("begin", &self.path))?;
-        // Two phases: a damaged last commit is an error at open, never a silent return to the one before it.
-        // Quick repair costs one page more a commit.
+        // With two-phase commit, a damaged last commit is an error on open, never a silent rollback to the one before.
+        // Quick repair costs one more page per commit.
         txn.set_two_phase_commit(true);
         txn.set_quick_repair(true);
         Ok(txn)
@@ -140,7 +140,7 @@ impl Database {
         txn.commit().map_err(Error::redb("commit", &self.path))
     }
 
-    /// End a part that is not the last.
+    /// Commits a part that is not the last, and begins the next.
     fn commit_part(&self, mut txn: WriteTransaction, first: bool) -> Result<WriteTransaction, Error> {
         if first {
             self.put_about(&txn, UNFINISHED_KEY, &[])?;
@@ -152,7 +152,7 @@ impl Database {
         self.begin()
     }
 
-    /// End the last part, and make all of them durable.
+    /// Commits the last part, which makes all parts durable.
     fn commit_last(&self, txn: WriteTransaction, position: &Position) -> Result<(), Error> {
         {
             let mut about = txn.open_table(ABOUT).map_err(Error::redb("write about", &self.path))?;
@@ -170,8 +170,8 @@ impl Database {
         Ok(())
     }
 
-    /// Write and remove rows, all or none, durably. Rows of one table should stand together and in key order:
-    /// neighbours share a page.
+    /// Writes and removes rows, atomically and durably. The rows of each table should be adjacent and in key order,
+    /// because neighboring rows share a page.
     pub(super) fn write(&self, rows: &mut dyn RowCursor, position: &Position) -> Result<Moved, Error> {
         let mut txn = self.begin()?;
         let mut moved = Moved::default();
@@ -205,8 +205,8 @@ impl Database {
         Ok(moved)
     }
 
-    /// Fill a new, empty file from rows in order, durably, showing each row to `each` on its way. Answers the bytes of
-    /// keys and sealed values.
+    /// Durably fills a new, empty file from ordered rows, and passes each row to `each`. Returns the bytes of keys and
+    /// checksummed values.
     pub(super) fn fill(
         &self,
         rows: &mut impl Rows,
@@ -250,7 +250,7 @@ impl Database {
         Ok(total)
     }
 
-    /// What the last commit left, unmoved by later ones.
+    /// Returns a read-only view of the last commit, which later commits do not affect.
     pub(super) fn view(&self) -> Result<View, Error> {
         let txn = self.redb.begin_read().map_err(Error::redb("read", &self.path))?;
         View::new(txn, self.path.clone())

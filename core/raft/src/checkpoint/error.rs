@@ -1,4 +1,4 @@
-//! What can go wrong between the state and the disk.
+//! The errors of checkpoints and snapshots.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -7,30 +7,30 @@ use std::path::{Path, PathBuf};
 
 use crate::types::LogId;
 
-/// Why a checkpoint or a snapshot could not be written, read or replaced. None of these is a reason to go on with
-/// less than all rows: a caller stops the node or drops the snapshot, or tries again what [passes](Error::passes).
+/// Why a checkpoint or a snapshot could not be written, read or replaced. The caller must never continue with missing
+/// rows: it stops the node, drops the snapshot, or retries if the error is [transient](Error::is_transient).
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Bytes of the checkpoint are not those that were written.
+    /// The checkpoint is corrupt.
     #[error(
         "checkpoint damaged; stop this node, move its data directory away and let it join again as a new member \
-         (a cluster of one: restore a backup) file={file} place={place} reason={reason}",
+         (for a single-node cluster, restore a backup) file={file} place={place} reason={reason}",
         file = .file.display()
     )]
     Damaged { file: PathBuf, place: String, reason: String },
-    /// Bytes of a snapshot are not those that were written. Nothing has been replaced; ask for another snapshot.
-    #[error("snapshot damaged, ask for another file={file} offset={offset} reason={reason}", file = .file.display())]
+    /// A snapshot is corrupt. Nothing has been replaced, and another snapshot is needed.
+    #[error("snapshot damaged; use another snapshot file={file} offset={offset} reason={reason}", file = .file.display())]
     Snapshot { file: PathBuf, offset: u64, reason: String },
     /// Written by a newer version of this program.
     #[error(
-        "written by a newer version, start that version or upgrade this one file={file} format={found} \
+        "written by a newer version; start that version or upgrade this one file={file} format={found} \
          newest_known={known}",
         file = .file.display()
     )]
     Newer { file: PathBuf, found: u32, known: u32 },
     /// Written by an earlier version of this program, whose rows this one does not read.
     #[error(
-        "written by an earlier version, start that version or begin with an empty directory file={file} format={found} \
+        "written by an earlier version; start that version or use an empty directory file={file} format={found} \
          oldest_known={known}",
         file = .file.display()
     )]
@@ -39,18 +39,18 @@ pub enum Error {
     #[error("checkpoint in use by another process file={file}", file = .file.display())]
     Locked { file: PathBuf },
     /// A snapshot of another cluster.
-    #[error("rows of another cluster expected={expected:032x} actual={actual:032x}")]
+    #[error("the data belongs to another cluster expected={expected:032x} actual={actual:032x}")]
     Foreign { expected: u128, actual: u128 },
-    /// The position offered lies before the durable one: these rows are outdated.
-    #[error("position goes backwards durable={durable} offered={offered}", durable = Id(.durable), offered = Id(.offered))]
+    /// The offered position precedes the durable one, so these rows are outdated.
+    #[error("the data is older than the durable checkpoint durable={durable} offered={offered}", durable = Id(.durable), offered = Id(.offered))]
     Backwards { durable: Option<LogId>, offered: Option<LogId> },
-    /// The reader of the rows did not accept one.
-    #[error("row not understood: {source} file={file} table={table}", file = .file.display())]
+    /// The consumer of the rows rejected one.
+    #[error("cannot load a row: {source} file={file} table={table}", file = .file.display())]
     Row { file: PathBuf, table: &'static str, source: Box<dyn std::error::Error + Send + Sync> },
-    /// No space left. What was durable before still is; the same write may be tried again.
+    /// The disk is full. The durable data is intact, and the same write may be retried.
     #[error("no space left action={action} file={file}", file = .file.display())]
     Full { action: &'static str, file: PathBuf },
-    /// Any other refusal of the file system, or failure of the disk.
+    /// Any other file system or disk error.
     #[error("cannot use the file: {source} action={action} file={file}", file = .file.display())]
     Io { action: &'static str, file: PathBuf, source: io::Error },
     /// The checkpoint thread has stopped, after an earlier failure or at shutdown; nothing was written.
@@ -70,14 +70,14 @@ impl fmt::Display for Id<'_> {
 }
 
 impl Error {
-    /// A circumstance: nothing has changed, and the same may work later.
+    /// Returns whether the error is transient: nothing has changed, and the same operation may succeed later.
     #[must_use]
     pub fn passes(&self) -> bool {
-        // A reader (a snapshot being spooled) may still hold the file that has to be opened again.
+        // A reader, such as a snapshot being written, may still hold the file that has to be reopened.
         matches!(self, Self::Full { .. } | Self::Locked { .. })
     }
 
-    /// Adapter for `map_err`: what was being done to which file.
+    /// Returns an adapter for `map_err` that adds the action and the file to an IO error.
     pub(crate) fn io<'a>(action: &'static str, file: &'a Path) -> impl Fn(io::Error) -> Self + 'a {
         move |source| match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
@@ -87,7 +87,7 @@ impl Error {
         }
     }
 
-    /// Whether a file of this format can be read.
+    /// Fails unless the format version `found` is the `known` one.
     pub(crate) fn format(file: &Path, found: u32, known: u32) -> Result<(), Self> {
         let file = || file.to_owned();
         match found.cmp(&known) {
@@ -101,7 +101,7 @@ impl Error {
         Self::Damaged { file: file.to_owned(), place: place.to_owned(), reason: reason.to_string() }
     }
 
-    /// Adapter for `map_err` on anything redb answers.
+    /// Returns an adapter for `map_err` that converts any redb error.
     pub(crate) fn redb<'a, E: Into<redb::Error>>(
         action: &'static str,
         file: &'a Path,
@@ -109,7 +109,7 @@ impl Error {
         move |e| match e.into() {
             redb::Error::DatabaseAlreadyOpen => Self::Locked { file: file.to_owned() },
             redb::Error::Io(e) => match e.kind() {
-                // redb's own words for a file that is not a database, or ends too early.
+                // redb uses these kinds for a file that is not a database or is truncated.
                 io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => Self::damaged(file, action, &e),
                 _ => Self::io(action, file)(e),
             },

@@ -1,14 +1,14 @@
-//! The state on disk: a redb file that holds every row as of one log position.
+//! The checkpoint: a redb file that holds every row of the state as of one log position.
 //!
-//! Written by one thread of its own ([`Checkpointer`]) from what changed since the last time; read once, at start.
-//! State in memory is authoritative while the node runs, so nothing here is on the path of a request.
+//! A dedicated thread ([`Checkpointer`]) writes the rows that changed since the last checkpoint, and the node loads the
+//! file at startup. The in-memory state is authoritative while the node runs, so no request waits for this module.
 //!
-//! Invariants: rows and [`Position`] change in one durable transaction; the position never goes backwards; a row
-//! that is not byte for byte what was written is an error that names file and table, never skipped; a database file
-//! is replaced as a whole or not at all ([`Staged`]).
+//! Invariants: the rows and the [`CheckpointPosition`] change in one durable transaction; the position never goes
+//! backwards; a corrupt row is never skipped, but is an error that names the file and the table; a database file is
+//! replaced atomically ([`StagedCheckpoint`]).
 //!
-//! Not here: when to write (the leader's duties), how rows are made (the store), what peers receive
-//! ([`crate::snapshot`]). Tested by `tests/it/checkpoint`.
+//! `leader::checkpoints` decides when to write, the store produces the rows, and [`crate::storage::snapshot`] defines
+//! what peers receive. The tests are in `tests/it/checkpoint`.
 
 mod database;
 mod error;
@@ -42,7 +42,7 @@ pub use self::writer::{Checkpointer, Successive};
 use crate::files;
 use crate::world::priority;
 
-/// Version of the layout: of CURRENT, the tables, the row checksum, the position, and the rows themselves.
+/// The format version of `CURRENT`, the tables, the row checksum, the position, and the rows themselves.
 pub const FORMAT: u32 = 2;
 
 /// Settings of a checkpoint.
@@ -50,10 +50,10 @@ pub const FORMAT: u32 = 2;
 pub struct Options {
     /// Memory redb may use for its pages.
     pub cache_bytes: usize,
-    /// How much may be written before it is synced. A checkpoint can dirty hundreds of megabytes; synced at its end
-    /// only, they would all stand in the disk's queue before the log's next fsync, which a client waits for.
+    /// How many bytes may be written between syncs. A checkpoint can dirty hundreds of megabytes. If they were synced
+    /// only at the end, they would be queued ahead of the log's next fsync, which a client is waiting for.
     pub unsynced_bytes: u64,
-    /// Room kept back for the checkpoint that finds the disk full.
+    /// The bytes of disk space that are reserved for writing a checkpoint on a full disk.
     pub reserve_bytes: u64,
 }
 
@@ -68,16 +68,16 @@ pub struct Checkpoint {
     dir: PathBuf,
     options: Options,
     storage: Arc<dyn Storage>,
-    /// Held through a write and a replacement; readers do not take it.
+    /// Held during a write or a replacement. Readers do not take it.
     writing: Mutex<()>,
-    /// Held (for writing) between the parts of a write, and for reading while a view begins.
+    /// Locked for writing across the parts of a write, and for reading while a view is opened.
     parts: RwLock<()>,
     live: Mutex<Live>,
     next: AtomicU64,
     reserve: Reserve,
-    /// Of all keys and values, once they have been loaded.
+    /// The size of all keys and values, known once they have been loaded.
     bytes: AtomicU64,
-    /// Of the write under way.
+    /// The disk usage that the write in progress is expected to reach.
     aim: Mutex<Option<Aim>>,
 }
 
@@ -93,7 +93,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Checkpoint {
-    /// Open the checkpoint in `dir`, or create an empty one, and clean up after a crash.
+    /// Opens the checkpoint in `dir`, or creates an empty one, and cleans up after a crash.
     ///
     /// # Errors
     /// [`Error::Damaged`], [`Error::Newer`], [`Error::Older`], [`Error::Locked`], [`Error::Full`], [`Error::Io`].
@@ -101,8 +101,8 @@ impl Checkpoint {
         Self::open_on(Arc::new(files::current()), dir, options)
     }
 
-    /// As [`Self::open`], with database files of another kind. CURRENT and the names of files are always those
-    /// of [`files::current`].
+    /// Like [`Self::open`], but opens database files through `storage`. `CURRENT` and directory operations always use
+    /// [`files::current`].
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -140,15 +140,15 @@ impl Checkpoint {
         Ok((checkpoint, position))
     }
 
-    /// The durable position: the log may be purged up to its `applied`, never further.
+    /// Returns the durable position. The log may be purged up to its `applied`, never further.
     #[must_use]
     pub fn position(&self) -> Position {
         lock(&self.live).position.clone()
     }
 
-    /// Write and remove rows and move to `position`, in one durable transaction. After an error nothing has changed on
-    /// disk, or (a failed sync) all of it has; trying the same write again is right in both cases, going on with later
-    /// rows instead is not.
+    /// Writes and removes rows and advances to `position`, in one durable transaction. After an error, either nothing
+    /// has changed on disk or, if a sync failed, everything has. Retrying the same write is correct in both cases.
+    /// Skipping it and writing later rows is not.
     ///
     /// # Errors
     /// [`Error::Backwards`], [`Error::Full`], [`Error::Io`], [`Error::Damaged`].
@@ -156,8 +156,8 @@ impl Checkpoint {
         self.write_extent(rows, position, Extent::default())
     }
 
-    /// As [`Self::write`], of what is known to have this extent. It goes into the file as long as there is room for a new
-    /// one behind it, and into a new one otherwise.
+    /// Like [`Self::write`], with a known size. It updates the existing file if enough space for a full rewrite would
+    /// remain afterwards, and writes a new file otherwise.
     pub(crate) fn write_extent(
         &self,
         rows: &dyn RowSource,
@@ -176,7 +176,7 @@ impl Checkpoint {
         };
         let is_full = |result: &Result<(), Error>| matches!(result, Err(Error::Full { .. }));
         let mut result = Err(Error::Full { action: "begin", file: self.dir.clone() });
-        // The log grows meanwhile.
+        // Allow for the log to grow in the meantime.
         if self.room() >= beside + anew + 2 * extent.log {
             result = into_file();
         }
@@ -184,7 +184,7 @@ impl Checkpoint {
             result = self.with_reserve(into_new);
             *lock(&self.aim) = None;
         }
-        // Others have filled the disk, and a small change still fits.
+        // Other programs have filled the disk, but a small in-place update may still fit.
         if is_full(&result) && self.room() >= 2 * beside {
             result = into_file();
         }
@@ -198,7 +198,7 @@ impl Checkpoint {
         self.forwards(position)?;
         let _parts = self.parts.write().unwrap_or_else(PoisonError::into_inner);
         let moved = database.write(&mut *rows.rows(&mut priority::rest), position).inspect_err(|_| {
-            // redb accepts nothing after a failed commit: forget the handle and open the file again next time.
+            // redb accepts nothing after a failed commit, so drop the handle and reopen the file next time.
             lock(&self.live).database = None;
         })?;
         lock(&self.live).position = position.clone();
@@ -206,26 +206,26 @@ impl Checkpoint {
         Ok(())
     }
 
-    /// Try it, and if the disk is full once more with the room that is kept back for that.
+    /// Runs `attempt`. If the disk is full, releases the reserved space and runs it once more.
     pub(crate) fn with_reserve<T>(&self, attempt: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
         self.reserve.help(attempt)
     }
 
-    /// Keep room back for when the disk is full; answers whether there was any. Without it nothing should be taken that
-    /// lets the state grow.
+    /// Reserves space for when the disk is full, and returns whether that succeeded. Without the reserve, writes that
+    /// grow the state should be rejected.
     pub fn hold_reserve(&self) -> bool {
         self.reserve.hold()
     }
 
-    /// About how many bytes of keys and values it has.
+    /// Returns the approximate size of all keys and values in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Show every row to `f`, in table and key order, each verified. Memory stays within the cache.
+    /// Verifies every row and passes it to `f`, in table and key order. Memory use stays within the cache size.
     ///
     /// # Errors
-    /// [`Error::Damaged`]; [`Error::Row`] with what `f` answered; [`Error::Io`].
+    /// [`Error::Damaged`]; [`Error::Row`] with the error of `f`; [`Error::Io`].
     pub fn load<E>(&self, mut f: impl FnMut(Table, &[u8], &[u8]) -> Result<(), E>) -> Result<Position, Error>
     where
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -246,8 +246,8 @@ impl Checkpoint {
         Ok(position)
     }
 
-    /// As [`Self::load`], for readers that speak our errors, with the position told before the first row. Other reads and
-    /// writes may go on meanwhile.
+    /// Like [`Self::load`], for callbacks that return this module's errors. `start` receives the position before the
+    /// first row. Other reads and writes may run concurrently.
     pub(crate) fn read_at(
         &self,
         start: impl FnOnce(&Position) -> Result<(), Error>,
@@ -263,7 +263,7 @@ impl Checkpoint {
         Ok(view.position)
     }
 
-    /// The last commit, and what keeps its file open.
+    /// Returns a view of the last commit, and the handle that keeps its file open.
     fn view(&self) -> Result<(Arc<Database>, View), Error> {
         let _parts = self.parts.read().unwrap_or_else(PoisonError::into_inner);
         let database = self.database()?;
@@ -286,7 +286,7 @@ impl Checkpoint {
         Database::open(pointer::state_file(&self.dir, number), self.options, &*self.storage)
     }
 
-    /// The next write may belong to another cluster.
+    /// Allows the next write to belong to another cluster.
     pub(crate) fn leave_cluster(&self) {
         lock(&self.live).position.cluster = 0;
     }
@@ -307,7 +307,7 @@ impl Checkpoint {
     }
 }
 
-/// Make a finished new database file the live one.
+/// Makes a completed new database file the live one.
 fn adopt(dir: &Path, mut database: Database, number: pointer::Number) -> Result<Database, Error> {
     pointer::adopt(dir, number)?;
     database.path = pointer::state_file(dir, number);

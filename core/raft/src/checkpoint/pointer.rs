@@ -1,9 +1,9 @@
-//! CURRENT, the small file that names the live database file, and the names around it.
+//! Manages `CURRENT`, the small file that names the live database file, and the names of the database files.
 //!
-//! A database is built under a `.new` name, synced, renamed; then CURRENT is replaced by rename; then the old
-//! database is unlinked. A crash between any two of these steps leaves either the old or the new state complete, and
-//! [`settle`] removes what is left over. A database file that nothing names is removed only if CURRENT is there to
-//! name another: state is never deleted because the pointer got lost.
+//! A database is built under a `.new` name, synced and renamed. Then `CURRENT` is replaced by a rename, and the old
+//! database is unlinked. A crash between any two steps leaves either the old or the new state complete, and
+//! [`recover`] removes the leftovers. An unreferenced database file is removed only if `CURRENT` exists and names
+//! another one, so state is never deleted because the pointer was lost.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::files::{self, Open};
 const CURRENT: &str = "CURRENT";
 const CURRENT_NEW: &str = "CURRENT.new";
 
-/// Number of a database file; each replacement takes the next.
+/// The sequence number of a database file. Each replacement uses the next one.
 pub(super) type Number = u64;
 
 pub(super) fn state_file(dir: &Path, number: Number) -> PathBuf {
@@ -30,14 +30,14 @@ fn number_of(name: &str) -> Option<Number> {
     name.strip_prefix("state-")?.strip_suffix(".redb")?.parse().ok()
 }
 
-/// What [`settle`] found.
+/// The live database file that [`recover`] found, if any.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Found {
     Empty,
     State(Number),
 }
 
-/// Finish or undo what a crash interrupted, and say which database file lives.
+/// Completes or undoes a replacement that a crash interrupted, and returns the live database file.
 pub(super) fn settle(dir: &Path) -> Result<Found, Error> {
     let files = files::current();
     files.create_dir(dir).map_err(Error::io("create directory", dir))?;
@@ -65,7 +65,7 @@ pub(super) fn settle(dir: &Path) -> Result<Found, Error> {
                 remove(dir, &leftovers)?;
                 return Ok(Found::Empty);
             }
-            _ => return Err(Error::damaged(&current, "pointer", "missing, but database files are there")),
+            _ => return Err(Error::damaged(&current, "pointer", "missing, although database files exist")),
         },
     };
     if !states.contains(&number) {
@@ -77,8 +77,8 @@ pub(super) fn settle(dir: &Path) -> Result<Found, Error> {
     Ok(Found::State(number))
 }
 
-/// Move a finished database file into its place and make CURRENT name it. On return it is the live one, durably. If there
-/// is no room the old one is; after any other error it may be either, and nothing more may be written to one of them.
+/// Renames a completed database file and durably points `CURRENT` to it. If the disk is full, the old file stays live.
+/// After any other error either file may be live, so nothing more may be written to them.
 pub(super) fn adopt(dir: &Path, number: Number) -> Result<(), Error> {
     let pending = dir.join(CURRENT_NEW);
     let files = files::current();
@@ -90,12 +90,14 @@ pub(super) fn adopt(dir: &Path, number: Number) -> Result<(), Error> {
     sync_dir(dir)?;
     files.rename(&pending, &dir.join(CURRENT)).map_err(Error::io("rename", &pending))?;
     sync_dir(dir).map_err(|e| match e {
-        Error::Full { action, file } => Error::Io { action, file, source: std::io::Error::other("no room") },
+        Error::Full { action, file } => {
+            Error::Io { action, file, source: std::io::Error::other("no space left") }
+        }
         e => e,
     })
 }
 
-/// Remove a database file that has not become the live one.
+/// Removes a database file that has not become the live one.
 pub(super) fn discard(dir: &Path, number: Number) {
     let _ = files::current().remove(&new_state_file(dir, number));
     if matches!(read(&dir.join(CURRENT)), Ok(Some(current)) if current != number) {

@@ -1,14 +1,14 @@
-//! Where in the log a set of rows stands.
+//! The log position that a checkpoint or a snapshot represents.
 
 use bytes::BufMut;
 
 use crate::codec::{self, Input, Malformed};
 use crate::types::{LogId, SnapshotMeta, StoredMembership};
 
-/// The point of the log that rows represent. Saved in the same transaction as the rows, and in front of a snapshot.
+/// The log position of a set of rows. It is saved in the same transaction as the rows, and in a snapshot's header.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Position {
-    /// The cluster whose log it is; zero before the first write.
+    /// The cluster ID, or zero before the first write.
     pub cluster: u128,
     /// The last log entry whose effects the rows contain.
     pub applied: Option<LogId>,
@@ -17,7 +17,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// As openraft wants to hear it.
+    /// Converts the position to openraft's snapshot metadata.
     #[must_use]
     pub fn snapshot_meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }

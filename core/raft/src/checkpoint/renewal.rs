@@ -1,7 +1,7 @@
-//! A checkpoint in a new file: the rows of the old one, and those that have changed in their places.
+//! Rewrites the checkpoint into a new file, by merging the rows of the old file with the changed rows.
 //!
-//! A write into the file that is there goes beside what it replaces, and one that finds no room leaves the file larger than
-//! it was. A new file takes no more than the rows that are left, and if it cannot be finished it goes.
+//! redb writes new pages before it frees the ones they replace, so an in-place write that runs out of space leaves the
+//! file larger than before. A new file takes only the space of the remaining rows, and is removed if it fails.
 
 use std::cmp::Ordering;
 
@@ -13,7 +13,7 @@ use super::{Checkpoint, Error, Position};
 use crate::world::priority;
 
 impl Checkpoint {
-    /// Readers go on in the old file until they are done.
+    /// Writes the merged rows to a new file and makes it live. Current readers keep using the old file.
     pub(super) fn renew(&self, changed: &dyn RowSource, position: &Position) -> Result<(), Error> {
         let (_database, view) = self.view()?;
         let mut rows = Merged::new(view.rows(), changed.rows(&mut priority::rest))?;
@@ -25,7 +25,7 @@ impl Checkpoint {
 struct Merged<'a> {
     stored: Stored<'a>,
     changed: Box<dyn RowCursor + 'a>,
-    /// The next of each.
+    /// The next stored row. `new` is the next changed row.
     old: Option<Row>,
     new: Option<Row>,
     row: Option<Row>,
@@ -67,7 +67,7 @@ impl Rows for Merged<'_> {
                 Ordering::Equal => self.take_old().map(|_| self.take_new())?,
                 Ordering::Greater => self.take_new(),
             };
-            // One that was removed is passed over.
+            // Skip removed rows.
             if self.row.as_ref().is_none_or(|row| row.value.is_some()) {
                 break;
             }
@@ -92,7 +92,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (checkpoint, position) = Checkpoint::open(dir.path(), Options::default()).unwrap();
         let mut expected = BTreeMap::new();
-        // Each round changes other rows: before, between and behind those that are there, and in all tables.
+        // Each round changes different rows: before, between and after the existing ones, and in all tables.
         for round in 1..=6_u8 {
             let mut changed = Vec::new();
             for (table, n) in Table::ALL.into_iter().flat_map(|table| (0..60_u8).map(move |n| (table, n))) {

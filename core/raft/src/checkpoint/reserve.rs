@@ -1,7 +1,7 @@
-//! RESERVE, room that is kept back beside the state for when the disk is full.
+//! Manages `RESERVE`, a file that reserves disk space for writing a checkpoint when the disk is full.
 //!
-//! Deletes free nothing before a checkpoint holds them, and a checkpoint writes before it frees. So the file is given up
-//! when one finds no room, and taken again as soon as there is some.
+//! Deletes free no space until a checkpoint records them, and a checkpoint needs space before it frees any. So the file
+//! is deleted when a checkpoint runs out of space, and created again as soon as there is space.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::Error;
 use crate::files::{self, Open};
 
-/// The file, held or given up.
+/// The reserve file, which is either allocated or released.
 #[derive(Debug)]
 pub(super) struct Reserve {
     path: PathBuf,
@@ -19,7 +19,7 @@ pub(super) struct Reserve {
 }
 
 impl Reserve {
-    /// So many bytes in `dir`, not taken yet.
+    /// Describes a reserve of `bytes` bytes in `dir`, without allocating it.
     pub(super) fn new(dir: &Path, bytes: u64) -> Self {
         Self { path: dir.join("RESERVE"), bytes, held: AtomicBool::new(bytes == 0) }
     }
@@ -28,15 +28,17 @@ impl Reserve {
         self.held.load(Ordering::Acquire)
     }
 
-    /// Take the room, or answer that there is none.
+    /// Allocates the reserve if necessary. Returns `false` if the disk is full.
     pub(super) fn hold(&self) -> bool {
         if !self.held() {
             let room = self.allocate();
             let full = room.as_ref().is_err_and(files::is_full);
             match room {
                 Err(_) if full => drop(files::current().remove(&self.path)),
-                // Whatever else is wrong with the disk shows where it matters.
-                Err(e) => tracing::warn!(error = %e, file = %self.path.display(), "no room is kept back"),
+                // Any other disk problem will also fail a real write, and is handled there.
+                Err(e) => {
+                    tracing::warn!(error = %e, file = %self.path.display(), "cannot reserve disk space for checkpoints")
+                }
                 Ok(()) => {}
             }
             self.held.store(!full, Ordering::Release);
@@ -50,10 +52,10 @@ impl Reserve {
         file.allocate(self.bytes)
     }
 
-    /// Try it, and if the disk is full once more with this room.
+    /// Runs `attempt`. If the disk is full, releases the reserve and runs it once more.
     pub(super) fn help<T>(&self, mut attempt: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
         match attempt() {
-            // It may have been left by an earlier process.
+            // Do not check `held`, because an earlier process may have left the file.
             Err(Error::Full { .. }) if self.bytes > 0 && files::current().remove(&self.path).is_ok() => {
                 self.held.store(false, Ordering::Release);
                 attempt()

@@ -1,4 +1,4 @@
-//! A complete replacement of the checkpoint that has not taken its place yet.
+//! A complete replacement for the checkpoint that has been written but is not live yet.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,8 +9,8 @@ use super::database::{Database, Rows};
 use super::{Checkpoint, Error, Live, Position, adopt, lock, pointer};
 use crate::files;
 
-/// Rows of a snapshot in a database file of their own, durable but not live. Dropping it removes the file;
-/// [`Self::commit`] puts it in place of the old one. In between the caller can check what it built from the rows.
+/// A new database file that is durable but not live. Dropping it removes the file, and [`Self::commit`] replaces the
+/// old file with it. Before that, the caller can validate what it has built from the rows.
 pub struct Staged<'a> {
     checkpoint: &'a Checkpoint,
     number: pointer::Number,
@@ -20,7 +20,7 @@ pub struct Staged<'a> {
 }
 
 impl Checkpoint {
-    /// Build a new database file from rows in order, showing each row to `each` on its way.
+    /// Builds a new database file from ordered rows, and passes each row to `each`.
     pub(crate) fn stage(
         &self,
         rows: &mut impl Rows,
@@ -39,13 +39,13 @@ impl Checkpoint {
 }
 
 impl Staged<'_> {
-    /// Where the rows stand.
+    /// Returns the log position of the rows.
     #[must_use]
     pub fn position(&self) -> &Position {
         &self.position
     }
 
-    /// Make these rows the checkpoint, durably, and delete the old file. Waits for a write that is under way.
+    /// Durably makes these rows the checkpoint, and deletes the old file. Waits for any write in progress.
     ///
     /// # Errors
     /// [`Error::Backwards`] if a later position has become durable since; [`Error::Full`], [`Error::Io`].
@@ -60,7 +60,7 @@ impl Staged<'_> {
             Live { number: self.number, database: Some(Arc::new(database)), position: position.clone() };
         let old = std::mem::replace(&mut *lock(&checkpoint.live), live);
         checkpoint.bytes.store(self.bytes, Ordering::Relaxed);
-        // Readers of the old file keep it open; its name can go. If it cannot, the next start removes it.
+        // Readers keep the old file open, so it can be unlinked. If that fails, the next start removes it.
         let _ = files::current().remove(&pointer::state_file(&checkpoint.dir, old.number));
         Ok(position)
     }

@@ -1,4 +1,4 @@
-//! The files redb works on, and how hard they are written.
+//! The storage backend that redb writes to. It paces the syncs, and makes write errors permanent.
 
 use std::fmt::Debug;
 use std::io;
@@ -13,13 +13,13 @@ use redb::{BackendError, StorageBackend};
 use crate::files::{Files, Open};
 use crate::world::priority;
 
-/// Opens database files. [`Files`] in production; tests put a disk of their own here that fails, runs full or
-/// forgets what was not synced.
+/// Opens database files. Production uses [`FileSystem`]. Tests substitute a disk that fails, fills up or loses
+/// unsynced data.
 pub trait Storage: Debug + Send + Sync {
-    /// Open an existing file, or (`create`) a new one, for reading and writing.
+    /// Opens an existing file, or with `create` a new one, for reading and writing.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// If the file cannot be opened or created.
     fn open(&self, path: &Path, create: bool) -> io::Result<Box<dyn StorageBackend>>;
 }
 
@@ -33,11 +33,11 @@ impl Storage for Arc<dyn Files> {
     }
 }
 
-/// A file that is synced as it is written, and that takes nothing more after an error.
+/// A file that is synced periodically while it is written, and that rejects all changes after an error.
 ///
-/// The system says once that it has lost a page, to whoever syncs next, and after that all is well again. redb forgets
-/// the errors of writes that it could do without for now, and such a write may be the one that syncs. So whatever failed
-/// is remembered here, and no commit can succeed over it.
+/// The operating system reports a lost page only once, to the next sync, and later syncs succeed. redb ignores the
+/// errors of writes that it does not need yet, and such a write may be the one that syncs. So the first error is
+/// remembered here, and no later commit can succeed.
 #[derive(Debug)]
 pub(super) struct Paced {
     file: Box<dyn StorageBackend>,
@@ -51,10 +51,10 @@ impl Paced {
         Self { file, unsynced: AtomicU64::new(0), unsynced_max, failed: OnceLock::new() }
     }
 
-    /// Change the file, unless an earlier change has failed.
+    /// Runs a change to the file, unless an earlier change has failed.
     fn change(&self, change: impl FnOnce(&dyn StorageBackend) -> io::Result<()>) -> io::Result<()> {
         if let Some((kind, reason)) = self.failed.get() {
-            return Err(io::Error::new(*kind, format!("failed before: {reason}")));
+            return Err(io::Error::new(*kind, format!("an earlier write failed: {reason}")));
         }
         change(&*self.file).inspect_err(|e| {
             let _ = self.failed.set((e.kind(), e.to_string()));

@@ -1,4 +1,4 @@
-//! What one commit left in a database file, unmoved by later ones.
+//! Reads the rows of one commit from a database file. Later commits do not affect the read.
 
 use std::array;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ impl View {
         &self.path
     }
 
-    /// Every row, in table and key order, each verified.
+    /// Returns a cursor that verifies and yields every row, in table and key order.
     pub(super) fn rows(&self) -> Stored<'_> {
         Stored { view: self, tables: Table::ALL.into_iter(), open: None, row: None }
     }
@@ -64,14 +64,14 @@ impl View {
     }
 }
 
-/// A table, and how many of its rows are still to come.
+/// A table that is being read, and the number of its remaining rows.
 struct Open {
     table: Table,
     left: u64,
     rows: Range<'static, Bytes, Bytes>,
 }
 
-/// The rows of a view, one at a time.
+/// A cursor over the rows of a view.
 pub(super) struct Stored<'a> {
     view: &'a View,
     tables: array::IntoIter<Table, 4>,

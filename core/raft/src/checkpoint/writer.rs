@@ -1,4 +1,4 @@
-//! The checkpoint thread: takes deltas, encodes and writes them, reports what is durable, and keeps the room in order.
+//! The checkpoint thread, which encodes and writes deltas, reports what is durable, and manages the disk space.
 
 use std::io;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use super::{Checkpoint, Error, Extent, Position};
 use crate::types::LogId;
 use crate::world::{self, priority};
 
-/// How long to wait before looking again whether a disk has room.
+/// How long to wait before checking again whether a full disk has space.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
-/// Rows that can take in those before them.
+/// A set of changed rows that can be merged with an earlier one.
 pub trait Successive: RowSource + Sized {
-    /// Both as one: `earlier` holds where these say nothing.
+    /// Merges the two sets. Rows from `earlier` are kept unless `self` has the same key.
     #[must_use]
     fn after(self, earlier: Self) -> Self;
 }
@@ -36,9 +36,9 @@ struct Job<R> {
     done: Box<dyn FnOnce(Result<Option<LogId>, Error>) + Send>,
 }
 
-/// Handle of the checkpoint thread. Submitting never blocks. Rows that find the disk full are written together with the
-/// next, which may be less: what was put and deleted meanwhile needs no room. After any other failure the thread writes
-/// nothing more, because the rows that failed would be missing below later ones.
+/// A handle to the checkpoint thread. Submitting never blocks. Rows that fail on a full disk are merged into the next
+/// job, which may make them smaller, because a key that was put and then deleted needs no space. After any other
+/// failure the thread writes nothing more, because later checkpoints would lack the failed rows.
 pub struct Checkpointer<R> {
     jobs: mpsc::Sender<Job<R>>,
     shared: Arc<Shared>,
@@ -63,10 +63,10 @@ struct Shared {
 }
 
 impl<R: Successive + Send + 'static> Checkpointer<R> {
-    /// Start the thread.
+    /// Starts the thread.
     ///
     /// # Errors
-    /// If the system gives no thread.
+    /// If the thread cannot be spawned.
     pub fn start(checkpoint: Arc<Checkpoint>) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel();
         let shared = Arc::new(Shared::default());
@@ -75,9 +75,9 @@ impl<R: Successive + Send + 'static> Checkpointer<R> {
         Ok(Self { jobs, last_ring: LastRing(shared.clone()), shared, thread })
     }
 
-    /// Write rows (they are made, and let go, on the checkpoint thread) and move to `position`. `done` runs on that
-    /// thread too, must be short, and hears the durable applied log id. Jobs are written in the order of submission. What
-    /// failed with an error that [passes](Error::passes) is tried again with the next job.
+    /// Queues a job that writes rows and advances to `position`. The rows are encoded and dropped on the checkpoint
+    /// thread. `done` also runs there, so it must be short; it receives the durable applied log ID. Jobs are written in
+    /// order of submission. Rows that fail with a [transient](Error::is_transient) error are retried with the next job.
     pub fn submit(
         &self,
         rows: R,
@@ -87,7 +87,7 @@ impl<R: Successive + Send + 'static> Checkpointer<R> {
         self.submit_extent(rows, position, Extent::default(), done);
     }
 
-    /// As [`Self::submit`], of what is known to have this extent.
+    /// Like [`Self::submit`], with a known size.
     pub(crate) fn submit_extent(
         &self,
         rows: R,
@@ -104,38 +104,38 @@ impl<R: Successive + Send + 'static> Checkpointer<R> {
         self.shared.bell.ring();
     }
 
-    /// Jobs submitted and not yet reported. Take the next delta when this is zero: what changes meanwhile is
-    /// written once instead of twice.
+    /// Returns the number of unfinished jobs. Take the next delta only when this is zero, so that rows that change in
+    /// the meantime are written once instead of twice.
     #[must_use]
     pub fn pending(&self) -> usize {
         self.shared.pending.load(Ordering::Acquire)
     }
 
-    /// The last write found the disk full, or there is no room to be kept back for the next.
+    /// Returns whether the last write failed on a full disk, or no space could be reserved for the next.
     #[must_use]
     pub fn disk_full(&self) -> bool {
         self.shared.full.load(Ordering::Acquire)
     }
 
-    /// Write what has been submitted and end the thread. Blocks.
+    /// Writes the submitted jobs and stops the thread. Blocks.
     pub fn stop(mut self) {
         drop((self.jobs, self.last_ring));
         self.thread.join();
     }
 }
 
-/// What the thread has.
+/// The state that the checkpoint thread owns.
 struct Work<R> {
     checkpoint: Arc<Checkpoint>,
     shared: Arc<Shared>,
-    /// Rows that found no room, and where they stand.
+    /// Rows that failed with a transient error, and their position.
     unwritten: Option<(R, Position)>,
     failed: bool,
 }
 
 impl<R: Successive> Work<R> {
     async fn run(mut self, queue: mpsc::Receiver<Job<R>>) {
-        // On a busy machine a checkpoint takes longer, instead of everybody else.
+        // On a busy machine, slow down the checkpoint instead of the requests.
         priority::give_way();
         let mut in_order = self.keep_order();
         loop {
@@ -158,7 +158,7 @@ impl<R: Successive> Work<R> {
     fn write(&mut self, Job { rows, position, extent, done }: Job<R>) {
         let rows = match self.unwritten.take() {
             Some((earlier, at)) if self.checkpoint.position().applied < at.applied => rows.after(earlier),
-            // A snapshot was installed since, and has them.
+            // Any unwritten rows are contained in a snapshot that was installed since.
             _ => rows,
         };
         let result = if self.failed {
@@ -169,7 +169,7 @@ impl<R: Successive> Work<R> {
         let full = matches!(result, Err(Error::Full { .. }));
         self.say(full);
         let passes = result.as_ref().is_err_and(Error::passes);
-        // Rows outdated by an installed snapshot are no failure: their effects are in it.
+        // Rows that an installed snapshot has superseded are not a failure, because it contains their effects.
         self.failed |= matches!(&result, Err(e) if !passes && !matches!(e, Error::Backwards { .. }));
         self.shared.pending.fetch_sub(1, Ordering::AcqRel);
         done(result.map(|()| position.applied));
@@ -180,13 +180,13 @@ impl<R: Successive> Work<R> {
         }
     }
 
-    /// Give back what the file does not need, and keep room back for the next write. False if there is none.
+    /// Shrinks the file if worthwhile, and reserves space for the next write. Returns `false` if space was lacking.
     fn keep_order(&mut self) -> bool {
         let shrunk = match self.checkpoint.shrink() {
             Ok(_) | Err(Error::Backwards { .. }) => true,
             Err(e) if e.passes() => false,
             Err(e) => {
-                tracing::error!(error = %e, "the checkpoint could not be copied");
+                tracing::error!(error = %e, "cannot rewrite the checkpoint into a smaller file");
                 self.failed = true;
                 return true;
             }
@@ -198,8 +198,10 @@ impl<R: Successive> Work<R> {
 
     fn say(&self, full: bool) {
         match (self.shared.full.swap(full, Ordering::AcqRel), full) {
-            (false, true) => tracing::warn!("no room for checkpoints: only what frees something is taken"),
-            (true, false) => tracing::info!("there is room for checkpoints again"),
+            (false, true) => tracing::warn!(
+                "not enough disk space for checkpoints; only writes that free space are accepted"
+            ),
+            (true, false) => tracing::info!("there is enough disk space for checkpoints again"),
             _ => {}
         }
     }

@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use crate::inner::Inner;
 use crate::types::NodeId;
 
-/// A member that is silent for this long is considered down. One that installs a snapshot sends a keep-alive every second.
+/// A member that is silent for this long is considered down. One that installs a snapshot sends a keep-alive every
+/// second.
 const SILENT: Duration = Duration::from_secs(15);
 
 /// Decides how far the log may be purged without leaving a live member behind.

@@ -56,8 +56,8 @@ pub async fn first(node: &Inner) {
     }
 }
 
-/// The time that a majority of the voters' wall clocks has reached; `None` if no majority answers. Unlike log time, it does
-/// not depend on the entries before.
+/// The time that a majority of the voters' wall clocks has reached; `None` if no majority answers. Unlike log time, it
+/// does not depend on the entries before.
 pub async fn wall_of_majority(node: &Inner) -> Option<Timestamp> {
     let clocks = look(node, &membership(node), true).await?;
     let ahead = reached_by_majority(clocks.into_values().collect())?;
@@ -100,7 +100,8 @@ async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Op
         (voter, node.shared.clock.ahead(wall.after(since)))
     };
     let clocks: BTreeMap<_, _> = walls.into_iter().map(ahead).collect();
-    // A majority of the responses need not be a majority of the voters, so count each silent voter as the earliest clock.
+    // A majority of the responses need not be a majority of the voters, so count each silent voter as the earliest
+    // clock.
     let unknown = clocks.values().min().into_iter().cycle().take(silent);
     if let Some(ahead) = reached_by_majority(clocks.values().chain(unknown).copied().collect()) {
         node.shared.clock.follow(ahead);

@@ -1,7 +1,7 @@
 //! The epoch of a restored cluster: its first leader begins it, before anything is served (ADR 0033).
 //!
-//! The epoch is the next second by a majority of the wall clocks, and is proposed only once that second has started. So a
-//! cluster that starts later gets a greater one, even from the same backup and the same command line.
+//! The epoch is the next second by a majority of the wall clocks, and is proposed only once that second has started. So
+//! a cluster that starts later gets a greater one, even from the same backup and the same command line.
 
 use std::time::Duration;
 

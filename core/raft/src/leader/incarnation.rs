@@ -1,7 +1,7 @@
 //! The cluster's incarnation: a random id that the leader commits if the state has none.
 //!
-//! The state has none after a bootstrap, a restore or a recovery, and when it reaches level 7. If two leaders each propose
-//! one, the first entry wins.
+//! The state has none after a bootstrap, a restore or a recovery, and when it reaches feature level 7. If two leaders
+//! each propose one, the first entry wins.
 
 use std::sync::Arc;
 use std::time::Duration;

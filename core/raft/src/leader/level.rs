@@ -111,7 +111,8 @@ async fn common(node: &Inner, peers: &[NodeId], patience: Duration) -> (Level, N
     let known = join_all(peers.iter().map(|&peer| async move {
         let level = match node.ask(peer, &Request::Ask(Ask::Level), Instant::now() + patience).await {
             Ok(Answer::Level(level)) => level,
-            // An older version is rejected in the handshake. One that is already connected would keep using its own rules.
+            // An older version is rejected in the handshake. One that is already connected would keep using its own
+            // rules.
             Ok(Answer::Failed(Failure::NotLeader)) | Err(Circumstance::CommitTimeout)
                 if is_new && !node.peers.is_older(peer) =>
             {

@@ -89,7 +89,8 @@ impl Inner {
         }
     }
 
-    /// openraft logs an error for each change that it rejects, so the two rejections that can last are checked here first.
+    /// openraft logs an error for each change that it rejects, so the two rejections that can last are checked here
+    /// first.
     async fn try_write_members(&self, change: &Membership) -> Result<(), MemberError> {
         let is_pending = self.raft.with_raft_state(|state| {
             state.membership_state.effective().log_id() != state.membership_state.committed().log_id()
@@ -156,7 +157,8 @@ impl Inner {
     }
 
     /// Handles a request to add a member that matches an existing one. It gets the existing ID if that member was
-    /// added in advance and has never connected, or if it has the same key. Two nodes with different keys never share an ID.
+    /// added in advance and has never connected, or if it has the same key. Two nodes with different keys never share
+    /// an ID.
     async fn admit_again(
         &self,
         known: &MemberStatus,

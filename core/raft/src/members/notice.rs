@@ -56,7 +56,8 @@ impl Notice {
         format!("coracle member {cluster:032x} {id} {}\n{peer}\n{client}", since.0).into()
     }
 
-    /// Returns whether this member signed the notice. If the member has no recorded key yet, the notice's key is trusted.
+    /// Returns whether this member signed the notice. If the member has no recorded key yet, the notice's key is
+    /// trusted.
     pub fn is_of(&self, member: &Member, cluster: u128) -> bool {
         member.key.is_none_or(|key| key == self.key)
             && signed(&self.key, &self.text(cluster), &self.signature)

@@ -211,7 +211,8 @@ impl Inner {
             changed.values().map(|member| (member.name.clone(), member.peer.clone())).collect();
         let change = ChangeMembers::SetNodes(changed);
         let deadline = Instant::now() + self.timing.with_round_trips(PATIENCE, 2);
-        // A deposed leader learns the outcome of its entry only if the others can reach it, so gossip must not block here.
+        // A deposed leader learns the outcome of its entry only if the others can reach it, so gossip must not block
+        // here.
         match timeout_at(deadline, self.write_members(&change, deadline)).await {
             Ok(Ok(())) => tracing::info!(members = ?said, "recorded member addresses in the membership"),
             ended => tracing::debug!(?ended, "cannot record member addresses in the membership yet"),

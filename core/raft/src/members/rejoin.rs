@@ -1,7 +1,7 @@
 //! What a starting member must complete before the next member may be restarted.
 //!
-//! A linearizable read shows that this node reaches the leader and has its state. It does not show that the other members
-//! can find this node again after their own restart, or that a joining node counts toward the quorum.
+//! A linearizable read shows that this node reaches the leader and has its state. It does not show that the other
+//! members can find this node again after their own restart, or that a joining node counts toward the quorum.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

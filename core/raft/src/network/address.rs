@@ -69,7 +69,8 @@ impl Address {
         });
     }
 
-    /// Starts a lookup if one is needed. It runs on its own thread, so that the runtime's shutdown does not wait for it.
+    /// Starts a lookup if one is needed. It runs on its own thread, so that the runtime's shutdown does not wait for
+    /// it.
     fn begin(self: &Arc<Self>) {
         let mut wanted = false;
         self.name.send_if_modified(|name| {

@@ -190,7 +190,8 @@ impl Peers {
         Answer(receiver)
     }
 
-    /// Queues a message that has no response. Returns `false` if no connection is open. `true` does not guarantee delivery.
+    /// Queues a message that has no response. Returns `false` if no connection is open. `true` does not guarantee
+    /// delivery.
     pub(super) fn tell(
         &self,
         to: NodeId,

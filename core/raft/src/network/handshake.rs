@@ -218,7 +218,8 @@ impl Connector {
         }))
     }
 
-    /// Sets `TCP_NODELAY` and negotiates TLS with the server dialed as `address` (`host:port`). The caller must add a timeout.
+    /// Sets `TCP_NODELAY` and negotiates TLS with the server dialed as `address` (`host:port`). The caller must add a
+    /// timeout.
     ///
     /// # Errors
     /// If the server does not speak TLS, or its certificate is not accepted for that host.

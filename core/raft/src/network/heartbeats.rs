@@ -1,9 +1,10 @@
 //! The leader's heartbeats to one follower, whose responses may take longer than the heartbeat interval.
 //!
-//! openraft sends one heartbeat at a time and waits for it for at most one interval. A response that misses that limit is
-//! kept here, and returned for the next heartbeat that has none of its own. openraft then believes the follower to be more
-//! recently alive than is known, by about one round trip. That affects only when the leader gives up: a heartbeat response
-//! never advances the commit index, and reads have their own quorum round (see `confirm`).
+//! openraft sends one heartbeat at a time and waits for it for at most one interval. A response that misses that limit
+//! is kept here, and returned for the next heartbeat that has none of its own. openraft then believes the follower to
+//! be more recently alive than is known, by about one round trip. That affects only when the leader gives up: a
+//! heartbeat response never advances the commit index, and reads have their own quorum round (see
+//! `request::confirm_leader`).
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Flow control for the appends to one follower.
 //!
-//! Few appends are in flight, so that entries gather into large batches. A follower acknowledges an append only after its
-//! fsync, but applies committed entries before that. While its disk stalls, the window therefore grows slowly: the follower
-//! keeps receiving entries, and its reads and watches stay current.
+//! Few appends are in flight, so that entries gather into large batches. A follower acknowledges an append only after
+//! its fsync, but applies committed entries before that. While its disk stalls, the window therefore grows slowly: the
+//! follower keeps receiving entries, and its reads and watches stay current.
 
 use std::task::Poll;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const STALLED_APPENDS: usize = 100;
 /// Bounds what a stalled follower holds in memory.
 const STALLED_BYTES: usize = 16 << 20;
 
-/// Sends each request as soon as there is room, and yields the results in the same order.
+/// Sends each request as soon as the window allows, and yields the results in the same order.
 pub fn pipelined<F: Future>(
     requests: impl Stream<Item = AppendEntriesRequest<Types>> + Unpin,
     mut send: impl FnMut(AppendEntriesRequest<Types>) -> F,

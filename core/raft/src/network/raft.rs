@@ -27,7 +27,8 @@ use crate::codec::Malformed;
 use crate::types::{CommittedLeaderId, LogId, Member, NodeId, Types, Vote};
 
 /// For the follower to fsync a batch, and the one before it. Sending it again cannot speed up a slow disk, and a dead
-/// connection is noticed much sooner, by its silence. The limit exists because the log is not purged past an open append.
+/// connection is noticed much sooner, by its silence. The limit exists because the log is not purged past an open
+/// append.
 const APPEND_DEADLINE: Duration = Duration::from_mins(1);
 
 /// Creates openraft's network clients. `S` is the type of snapshot that the state machine builds.

@@ -11,8 +11,8 @@ use super::wire::{Kind, put_frame};
 use crate::codec::{Input, Malformed};
 use crate::types::NodeId;
 
-/// The frame id of a reason that is only for older builds. They ignore the id and read no further; the real reason is in the
-/// next frame.
+/// The frame id of a reason that is only for older builds. They ignore the id and read no further; the real reason is
+/// in the next frame.
 pub(super) const FALLBACK: u64 = 1;
 
 /// Why a peer rejects this node. A rejection lasts until an operator changes something. The `Display` text is written

@@ -4,7 +4,7 @@ use coracle_store::{Epoch, Store};
 
 use super::reject::Reject;
 
-/// The details of [`Reject::Restored`].
+/// The details of [`RejectReason::Restored`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
     pub cluster: u128,
@@ -15,7 +15,7 @@ pub struct Restored {
     /// The time of the restore, if the operator declared it a replacement.
     pub declared_at: Option<Epoch>,
     pub relation: Relation,
-    /// As in [`Reject::ForeignCluster`].
+    /// As in [`RejectReason::ForeignCluster`].
     pub founders: String,
 }
 
@@ -34,8 +34,8 @@ pub fn root(store: &Store, cluster: u128) -> u128 {
 }
 
 impl Restored {
-    /// Whether it succeeds the dialing node's cluster, which has this root and epoch. It also succeeds an earlier restore of
-    /// the same lineage, which it cannot know about.
+    /// Whether it succeeds the dialing node's cluster, which has this root and epoch. It also succeeds an earlier
+    /// restore of the same lineage, which it cannot know about.
     #[must_use]
     pub fn succeeds(&self, root: u128, epoch: Option<Epoch>) -> bool {
         self.relation != Relation::Unknown || (self.root == root && epoch.is_some() && self.epoch > epoch)

@@ -44,7 +44,8 @@ pub struct Limits {
     pub connections: usize,
     /// The timeout for TLS and the hello exchange.
     pub handshake: Duration,
-    /// A connection that is silent for this long is closed, at the latest after twice as long. Peers ping far more often.
+    /// A connection that is silent for this long is closed, at the latest after twice as long. Peers ping far more
+    /// often.
     pub silence: Duration,
 }
 

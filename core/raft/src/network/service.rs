@@ -20,7 +20,8 @@ use crate::types::{NodeId, SnapshotMeta, Types, Vote};
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// The node's part in the handshake, on both incoming and outgoing connections. It works without a running Raft instance.
+/// The node's part in the handshake, on both incoming and outgoing connections. It works without a running Raft
+/// instance.
 pub trait Local: Send + Sync + 'static {
     /// Returns the current values for a hello. Called for each connection, so it must be cheap.
     fn greeting(&self) -> Greeting;
@@ -30,7 +31,8 @@ pub trait Local: Send + Sync + 'static {
         Timing::DEFAULT
     }
 
-    /// Returns the value of `--initial-cluster`. It is sent to nodes of other clusters, so that their logs show what differs.
+    /// Returns the value of `--initial-cluster`. It is sent to nodes of other clusters, so that their logs show what
+    /// differs.
     fn founders(&self) -> String;
 
     /// Called when a node of another cluster dials this address and expects one of its own members.
@@ -43,7 +45,8 @@ pub trait Local: Send + Sync + 'static {
 
     /// Checks whether a peer has been removed, or has less data than it once acknowledged. The cluster, the recipient
     /// and the protocol version are already checked. A hello may be older than the peer's latest acknowledgment, so the
-    /// transport treats [`RejectReason::RolledBack`] as final only if a fresh hello still has a `last_log` below `seen`.
+    /// transport treats [`RejectReason::RolledBack`] as final only if a fresh hello still has a `last_log` below
+    /// `seen`.
     ///
     /// [`RejectReason::Removed`] must be based on the *committed* membership, because a node that stops for a removal
     /// that is then rolled back may be missing from the quorum. This is checked again when the peer requests a vote.

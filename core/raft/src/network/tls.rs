@@ -126,7 +126,8 @@ impl Credentials {
         if let Some(tls) = tls {
             let (own, trust) = (tls.own(Role::Server)?, tls.trust(Role::Client)?);
             let mut config = server(&own, Some((&trust, true)), &[&TLS13])?;
-            // Peers request no ALPN protocol. Setting one tells an HTTP client that its port is wrong, not its certificate.
+            // Peers request no ALPN protocol. Setting one tells an HTTP client that its port is wrong, not its
+            // certificate.
             config.alpn_protocols = vec![b"coracle-peer".to_vec()];
             all.servers.push(Arc::new(config));
             all.revoked = trust.revoked();

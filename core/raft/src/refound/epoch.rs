@@ -47,7 +47,8 @@ pub(super) fn choose(
     }
 }
 
-/// The earliest second that a correct clock can show when the new cluster starts. All initial members get the same result.
+/// The earliest second that a correct clock can show when the new cluster starts. All initial members get the same
+/// result.
 pub(super) fn earliest(nominal: Epoch, is_given: bool) -> Epoch {
     Epoch(nominal.0.saturating_sub(SKEW + if is_given { GOOD_FOR } else { 0 }))
 }

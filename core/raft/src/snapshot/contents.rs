@@ -1,4 +1,4 @@
-//! What a snapshot holds, found by one pass over its bytes, wherever they come from and in constant memory.
+//! Verifies and summarizes a snapshot from any reader, in one pass and in constant memory.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -13,18 +13,18 @@ use super::reader::Reader;
 use crate::checkpoint::{Error, Position, Rows, name};
 use crate::world::priority;
 
-/// See the module.
+/// A summary of a snapshot: its position, its head row, and the amount of data per resource type.
 #[derive(Debug, Clone)]
 pub struct Contents {
     pub position: Position,
     pub level: Level,
     pub head: Head,
     pub families: BTreeMap<Family, Amount>,
-    /// Of the file.
+    /// The size of the file in bytes.
     pub bytes: u64,
 }
 
-/// What people ask of the store's head row, under the numbers that it has there.
+/// The fields of the store's head row that are shown to operators. The CBOR field numbers must match the store's.
 #[derive(Debug, Clone, Decode)]
 pub struct Head {
     #[n(0)]
@@ -36,7 +36,7 @@ pub struct Head {
     pub epoch: u64,
     #[n(3)]
     pub settings: Settings,
-    /// History begins behind this.
+    /// The history starts after this revision.
     #[n(4)]
     pub compacted: Revision,
     #[n(5)]
@@ -46,7 +46,7 @@ pub struct Head {
     pub incarnation: Option<(Incarnation, Revision)>,
 }
 
-/// Records, and their bytes before compression.
+/// A number of records, and their size in bytes before compression.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Amount {
     pub records: u64,
@@ -60,7 +60,8 @@ impl Head {
         u128::from_be_bytes(*self.hash)
     }
 
-    /// A level that this build does not know is read as far as it can be: an older program shall go on saving backups.
+    /// Parses the head row. An unknown feature level is parsed if possible, so that an older client can still save
+    /// backups.
     pub(crate) fn of(row: &[u8]) -> Result<(Level, Self), LoadError> {
         let (&level, rest) = row.split_first().ok_or(LoadError::Headless)?;
         match minicbor::decode(rest) {
@@ -71,10 +72,11 @@ impl Head {
     }
 }
 
-/// Read a snapshot to its end, check every checksum and count, and show each row to `each`. `file` is its name in errors.
+/// Reads a snapshot to its end, verifies every checksum and count, and passes each row to `each`. `file` is the name
+/// used in errors.
 ///
 /// # Errors
-/// [`Error::Snapshot`], [`Error::Newer`], [`Error::Older`]; [`Error::Row`] with what `each` answered; [`Error::Io`].
+/// [`Error::Snapshot`], [`Error::Newer`], [`Error::Older`]; [`Error::Row`] with the error of `each`; [`Error::Io`].
 pub fn survey(
     bytes: impl Read,
     file: &Path,
@@ -101,10 +103,10 @@ pub fn survey(
     Ok(Contents { position: reader.position().clone(), level, head, families, bytes: reader.offset() })
 }
 
-/// Read only the beginning of a snapshot: its position and its head row. The rest of the file is not checked.
+/// Reads only the beginning of a snapshot: its position and its head row. The rest of the file is not checked.
 ///
 /// # Errors
-/// As [`survey`].
+/// As [`verify_and_summarize`].
 pub fn peek(bytes: impl Read, file: &Path) -> Result<(Position, Head), Error> {
     let mut reader = Reader::of(bytes, file)?;
     let head = match reader.next()? {

@@ -1,4 +1,4 @@
-//! The bytes of a snapshot file.
+//! The file format of snapshots.
 //!
 //! ```text
 //! header  magic (8) · format (4) · length of position (4) · position · CRC32C of all of it (4)
@@ -9,18 +9,18 @@
 //! ```
 //! All integers are little-endian. A row lies in one chunk; a chunk ends with the row that fills it.
 //!
-//! Users keep such files as backups, so every later release reads this format and the rows in it. A change is a new
-//! [`FORMAT`] that is read beside this one.
+//! Users keep these files as backups, so every later release must read this format and its rows. A change requires a
+//! new [`FORMAT`], with continued support for this one.
 
-/// How every snapshot begins.
+/// The first bytes of every snapshot.
 pub const MAGIC: [u8; 8] = *b"CORASNAP";
 /// Version of this layout, of the position in the header, and of the rows themselves.
 pub const FORMAT: u32 = 2;
 pub(super) const CHUNK: u32 = 1;
 pub(super) const FOOTER: u32 = 2;
-/// A chunk is closed when it has grown to this, if not before.
+/// A chunk is closed at the latest when it reaches this size.
 pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
-/// No chunk is longer, so that no length read from a file can ask for more memory.
+/// The size limit for a chunk, which bounds the memory that a length read from a file can allocate.
 pub(super) const CHUNK_BYTES_MAX: usize = CHUNK_BYTES + coracle_store::limits::ROW_BYTES;
 pub(super) const POSITION_BYTES_MAX: usize = 1024 * 1024;
 pub(super) const HEADER: usize = 16;

@@ -1,4 +1,4 @@
-//! A snapshot that is being received.
+//! Receives a snapshot from a peer into a file.
 
 use std::io;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// `expected` bytes will come, and have their room from the start: nobody shall send a gigabyte in vain.
+    /// Creates the file and allocates all `expected` bytes, so that a full disk fails before a large transfer starts.
     pub(super) fn create(files: Arc<dyn Files>, path: PathBuf, expected: u64) -> Result<Self, Error> {
         let file = files.open_as(&path, Open::New).map_err(Error::io("create", &path))?;
         let room = file.allocate(expected).map_err(Error::io("create", &path));
@@ -34,7 +34,7 @@ impl Incoming {
         self.received
     }
 
-    /// Append a piece.
+    /// Appends a piece.
     ///
     /// # Errors
     /// [`Error::Snapshot`] if the piece does not start where the last one ended, or goes past the announced length;
@@ -56,7 +56,7 @@ impl Incoming {
         Ok(())
     }
 
-    /// Verify all of it: length, checksums, counts, hash. Reads the whole file.
+    /// Reads the whole file, and verifies its length, checksums, counts and hash.
     ///
     /// # Errors
     /// [`Error::Snapshot`], [`Error::Newer`], [`Error::Older`], [`Error::Io`].

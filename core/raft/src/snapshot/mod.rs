@@ -1,14 +1,14 @@
 //! Snapshots: all rows of a durable checkpoint in one compressed, checksummed file.
 //!
-//! A peer that lacks log entries we no longer keep gets such a file. It is spooled from one read transaction, which
-//! ends before the first byte is sent; several followers share it; it deletes itself with its last user. A received
-//! file is verified as a whole before anything is replaced, and the rows go into a new database file
-//! ([`Staged`](crate::checkpoint::Staged)).
+//! A peer that needs purged log entries receives such a file. The file is written from one read transaction, which
+//! ends before the first byte is sent. Several followers can share it, and it is deleted with its last handle. A
+//! received file is fully verified before anything is replaced, and its rows go into a new database file
+//! ([`StagedCheckpoint`]).
 //!
-//! Invariant: a snapshot stands at a durable checkpoint's position, never further.
-//! Not here: the wire and its rate limit (the network), when a snapshot is needed (openraft), the same bytes as a
-//! [backup](crate::backup).
-//! Tested by `tests/it/snapshot.rs`.
+//! Invariant: a snapshot's position is that of a durable checkpoint, never later.
+//!
+//! The transport sends and rate-limits snapshots, openraft decides when one is needed, and a
+//! [backup](crate::restore::backup) has the same format. The tests are in `tests/it/snapshot.rs`.
 
 mod contents;
 mod format;
@@ -35,14 +35,14 @@ use crate::checkpoint::{Checkpoint, Error, Position, Staged, name};
 use crate::files::{self, Files, Reading};
 use crate::types::{LogId, SnapshotMeta};
 
-/// Longest piece that [`SnapshotFile::pieces`] gives, in bytes.
+/// The largest piece that [`SnapshotFile::pieces`] yields, in bytes.
 pub const PIECE_BYTES: usize = 256 * 1024;
 const EXTENSION: &str = "snapshot";
 
 /// A snapshot on disk.
 #[derive(Debug)]
 pub struct SnapshotFile {
-    /// Of the spool: the file is complete and verified, and is deleted when this is dropped. `None`: it is a user's.
+    /// Set for a complete, verified file in the snapshot directory, which is deleted on drop. `None` for a user's file.
     files: Option<Arc<dyn Files>>,
     path: PathBuf,
     position: Position,
@@ -55,13 +55,13 @@ impl SnapshotFile {
         &self.path
     }
 
-    /// Where in the log its rows stand.
+    /// Returns the log position of its rows.
     #[must_use]
     pub fn position(&self) -> &Position {
         &self.position
     }
 
-    /// As openraft wants to hear it.
+    /// Returns the position as openraft's snapshot metadata.
     #[must_use]
     pub fn meta(&self) -> SnapshotMeta {
         self.position.snapshot_meta()
@@ -121,7 +121,7 @@ impl Iterator for Pieces {
     }
 }
 
-/// A shared snapshot: what openraft passes between state machine, builder and network.
+/// A shared handle to a snapshot file.
 #[derive(Debug, Clone)]
 pub struct SnapshotData(Arc<SnapshotFile>);
 
@@ -130,7 +130,7 @@ impl SnapshotData {
         Self(Arc::new(file))
     }
 
-    /// A file that somebody has kept. It stays, and is verified as it is read.
+    /// Opens a snapshot file that a user has saved. It is never deleted, and is verified as it is read.
     pub(crate) fn kept(path: &Path) -> Result<Self, Error> {
         let position = Reader::open(path)?.position().clone();
         let length = files::current().open_as(path, files::Open::Read).and_then(|file| file.len());
@@ -153,7 +153,7 @@ pub struct Spool {
     files: Arc<dyn Files>,
     dir: PathBuf,
     next: AtomicU64,
-    /// Held while one is built, so that two askers get the same.
+    /// Held while a snapshot is built, so that concurrent callers share it.
     building: Mutex<()>,
     current: Mutex<Option<SnapshotData>>,
 }
@@ -163,7 +163,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Spool {
-    /// Use `dir`, created if absent. Snapshot files left there by an earlier process are deleted.
+    /// Opens `dir`, and creates it if necessary. Snapshot files left there by an earlier process are deleted.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -186,17 +186,17 @@ impl Spool {
         lock(&self.current).clone()
     }
 
-    /// Make `snapshot` the current one; the one before goes when its last user is done.
+    /// Makes `snapshot` the current one. The previous one is deleted when its last handle is dropped.
     pub fn keep(&self, snapshot: SnapshotData) {
         let before = lock(&self.current).replace(snapshot);
         drop(before);
     }
 
-    /// A snapshot that contains `at_least`, or everything durable if that is less: the current one if it does,
-    /// otherwise a new one of the last durable checkpoint. `None` asks for the newest.
+    /// Returns a snapshot that reaches `at_least`, or the durable checkpoint if that is earlier or `at_least` is
+    /// `None`. It reuses the current snapshot if possible, and otherwise writes one from the durable checkpoint.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if the checkpoint is; [`Error::Full`], [`Error::Io`].
+    /// [`Error::Damaged`] if the checkpoint is corrupt; [`Error::Full`], [`Error::Io`].
     pub fn build(&self, checkpoint: &Checkpoint, at_least: Option<LogId>) -> Result<SnapshotData, Error> {
         let _building = lock(&self.building);
         let durable = checkpoint.position();
@@ -217,7 +217,7 @@ impl Spool {
         Ok(snapshot)
     }
 
-    /// Start to receive a snapshot of `length` bytes.
+    /// Starts receiving a snapshot of `length` bytes.
     ///
     /// # Errors
     /// [`Error::Full`], [`Error::Io`].
@@ -230,12 +230,12 @@ impl Spool {
     }
 }
 
-/// Read a snapshot once: its rows go into a new database file of `checkpoint` and, one by one, to `each` (a loader).
-/// Nothing is replaced before [`Staged::commit`]; drop it if what was loaded proves wrong.
+/// Reads a snapshot in one pass, writing its rows to a new database file of `checkpoint` and passing each to `each`.
+/// Nothing is replaced before [`StagedCheckpoint::commit`]. Drop the result if the loaded data turns out to be invalid.
 ///
 /// # Errors
-/// [`Error::Snapshot`], [`Error::Newer`], [`Error::Older`], [`Error::Foreign`], [`Error::Backwards`]; [`Error::Row`] with what `each`
-/// answered; [`Error::Full`], [`Error::Io`].
+/// [`Error::Snapshot`], [`Error::Newer`], [`Error::Older`], [`Error::Foreign`], [`Error::Backwards`]; [`Error::Row`]
+/// with the error of `each`; [`Error::Full`], [`Error::Io`].
 pub fn stage<'a, E>(
     checkpoint: &'a Checkpoint,
     snapshot: &SnapshotFile,

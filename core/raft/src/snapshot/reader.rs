@@ -1,4 +1,4 @@
-//! Reads a snapshot file and believes nothing in it before it is checked.
+//! Reads a snapshot file, and validates every length and checksum before it is used.
 
 use std::fmt::Display;
 use std::io::{self, BufReader, Read};
@@ -18,8 +18,8 @@ use crate::files::{self, Reading};
 /// The reason of an [`Error::Snapshot`] whose bytes end before the footer does.
 pub const TOO_SHORT: &str = "too short";
 
-/// The rows of a snapshot file. The end is reported only after footer, counts and hash have been verified: until
-/// then a caller must not let the rows it has seen take effect.
+/// A cursor over the rows of a snapshot file. It reports the end only after verifying the footer, the counts and the
+/// hash. Until then, the caller must not let the rows take effect.
 pub(super) struct Reader<R = BufReader<Reading>> {
     path: PathBuf,
     file: R,
@@ -28,9 +28,9 @@ pub(super) struct Reader<R = BufReader<Reading>> {
     position: Position,
     stored: Vec<u8>,
     chunk: Vec<u8>,
-    /// Where in `chunk` the next row begins.
+    /// The offset of the next row in `chunk`.
     at: usize,
-    /// Table and key of the row before.
+    /// The table and key of the previous row.
     previous: Option<(Table, Vec<u8>)>,
     counts: Counts,
     ended: bool,
@@ -44,7 +44,7 @@ impl Reader {
 }
 
 impl<R: Read> Reader<R> {
-    /// Of bytes that are called `path` in errors.
+    /// Reads the header from `file`. `path` is the name used in errors.
     pub(super) fn of(file: R, path: &Path) -> Result<Self, Error> {
         let mut reader = Self {
             path: path.to_owned(),
@@ -72,7 +72,7 @@ impl<R: Read> Reader<R> {
         self.offset
     }
 
-    /// Read to the end.
+    /// Reads and verifies the rest of the file.
     pub(super) fn verify(mut self) -> Result<(Position, Counts), Error> {
         while self.next()?.is_some() {}
         Ok((self.position, self.counts))
@@ -86,7 +86,7 @@ impl<R: Read> Reader<R> {
         if self.fill(out)? { Ok(()) } else { Err(self.damaged(TOO_SHORT)) }
     }
 
-    /// False if there are not so many bytes.
+    /// Fills `out`. Returns `false` if the file ends first.
     fn fill(&mut self, out: &mut [u8]) -> Result<bool, Error> {
         match self.file.read_exact(out) {
             Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(false),
@@ -119,7 +119,7 @@ impl<R: Read> Reader<R> {
         Position::decode(&body[HEADER..]).map_err(|e| self.damaged(&e))
     }
 
-    /// Read the next chunk, or verify the footer and the end.
+    /// Reads the next chunk, or verifies the footer and the end of the file.
     fn advance(&mut self) -> Result<(), Error> {
         let mut head = [0; CHUNK_HEAD];
         self.take(&mut head)?;

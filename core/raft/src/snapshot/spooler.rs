@@ -1,4 +1,4 @@
-//! Writes rows as the bytes of a snapshot file.
+//! Encodes rows in the snapshot file format.
 
 use std::io;
 use std::path::Path;
@@ -15,11 +15,11 @@ use super::format::{
 use crate::checkpoint::{Checkpoint, Error, Position};
 use crate::files::{self, Open};
 
-/// Write all rows of the last durable checkpoint into a new file at `path`, from one read transaction.
+/// Writes all rows of the last durable checkpoint to a new file at `path`, from one read transaction.
 pub(super) fn spool(checkpoint: &Checkpoint, path: &Path) -> Result<(Position, u64), Error> {
     let file = files::current().open_as(path, Open::New).map_err(Error::io("create", path))?;
     let put = |bytes: &[u8], offset| file.write_at(&[bytes], offset);
-    // Both closures need it, one after the other.
+    // Both closures borrow it mutably, but never at the same time.
     let spooler = std::cell::RefCell::new(Spooler::new(put, CHUNK_BYTES));
     let position = checkpoint.read_at(
         |position| spooler.borrow_mut().header(position).map_err(Error::io("write", path)),
@@ -29,7 +29,7 @@ pub(super) fn spool(checkpoint: &Checkpoint, path: &Path) -> Result<(Position, u
     Ok((position, length))
 }
 
-/// Gives the bytes of a snapshot to `out`, in order and each time with their offset.
+/// Encodes a snapshot, and passes its bytes to `out` in order, each slice with its offset.
 pub(crate) struct Spooler<F> {
     out: F,
     /// At most [`CHUNK_BYTES`].
@@ -107,7 +107,7 @@ impl<F: FnMut(&[u8], u64) -> io::Result<()>> Spooler<F> {
         Ok(())
     }
 
-    /// The length of the file.
+    /// Writes the last chunk and the footer. Returns the length of the file.
     pub(crate) fn finish(mut self) -> io::Result<u64> {
         if !self.raw.is_empty() {
             self.chunk()?;

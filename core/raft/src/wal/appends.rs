@@ -1,11 +1,11 @@
-//! When the newest entries were taken, and when they were durable: what a trace says of the log.
+//! Records when the newest entries were queued and when they became durable, for request traces.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
-/// Appends that are remembered. Each has all entries that came together, so few lie between an entry and its answer.
+/// How many appends are remembered. Each covers a whole batch of entries, so few happen between an entry and its reply.
 const KEPT: usize = 1024;
 
 /// The times of entries that were appended together.
@@ -22,12 +22,12 @@ struct Kept {
     times: Append,
 }
 
-/// See the module.
+/// The times of the most recent appends.
 #[derive(Debug, Default)]
 pub struct Appends(Mutex<VecDeque<Kept>>);
 
 impl Appends {
-    /// Entries from this index on are in the batch of that number.
+    /// Records that the entries from index `first` on were queued in the batch with this number.
     pub(super) fn taken(&self, first: u64, batch: u64) {
         let mut kept = self.kept();
         if kept.len() == KEPT {
@@ -42,7 +42,8 @@ impl Appends {
         recent.filter(|append| append.batch == batch).for_each(|append| append.times.durable = Some(now));
     }
 
-    /// Of an entry that is in the log. From the newest on, so what was truncated is not found.
+    /// Returns the times of an entry in the log. It searches from the newest append, so truncated entries are not
+    /// matched.
     pub(crate) fn of(&self, index: u64) -> Option<Append> {
         self.kept().iter().rev().find(|append| append.first <= index).map(|append| append.times)
     }
@@ -66,7 +67,7 @@ mod tests {
         appends.durable(1);
         assert_eq!([4, 5, 8, 9].map(is_durable), [None, Some(true), Some(true), Some(false)]);
         appends.taken(8, 2);
-        assert_eq!([7, 8].map(is_durable), [Some(true), Some(false)], "8 was truncated and came anew");
+        assert_eq!([7, 8].map(is_durable), [Some(true), Some(false)], "8 was truncated and appended again");
         (10..).take(KEPT).for_each(|first| appends.taken(first, 3));
         assert_eq!([9, 10].map(is_durable), [None, Some(false)]);
     }

@@ -1,11 +1,12 @@
-//! The high-water mark: the least this node must find in its log when it starts.
+//! The high-water mark, which detects at startup that the log has been rolled back.
 //!
-//! A small file beside the log holding a vote and a last log id that were durable when it was written. A log that
-//! is behind it has lost something it had acknowledged (a restored disk image, a swapped directory, a cut-off
-//! tail), and its node must not vote. The mark may lag, never lead: it is written after the log, and lowered
-//! before a truncation.
+//! A small file next to the log holds a vote and a last log ID that were durable when the file was written. A log that
+//! is behind this mark has lost acknowledged data (from a restored disk image, a swapped directory or a truncated
+//! tail), and its node must not vote. The mark may lag behind the log but never lead it: it is written after the log,
+//! and lowered before a truncation.
 //!
-//! Two slots, written in turn, each with a checksum and a sequence number: a torn write costs only the newer one.
+//! The file has two slots that are written alternately, each with a checksum and a sequence number. A torn write loses
+//! only the newer one.
 
 use std::io;
 use std::path::Path;
@@ -23,7 +24,7 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// Whether a log with this vote and this last entry has lost nothing that the mark knows of.
+    /// Returns whether a log with this vote and this last entry is at or beyond the mark.
     fn reached_by(&self, vote: Option<Vote>, last: Option<LogId>) -> bool {
         let voted = match (self.vote, vote) {
             (None, _) => true,
@@ -38,7 +39,7 @@ const MAGIC: &[u8; 8] = b"CORACLHW";
 const SLOT: u64 = 4096;
 const SLOT_BYTES: usize = 128;
 
-/// The open file.
+/// The open high-water file.
 #[derive(Debug)]
 pub struct HighWater {
     file: Box<dyn File>,
@@ -47,7 +48,7 @@ pub struct HighWater {
 }
 
 impl HighWater {
-    /// Open the file, or create it if the log is new.
+    /// Opens the file, or creates it if the log is new.
     pub fn open(files: &dyn Files, path: &Path, log_is_new: bool) -> Result<Self, WalError> {
         let failed = |e| WalError::io("open", path, e);
         match files.open(path) {
@@ -78,7 +79,7 @@ impl HighWater {
         }
         match newest {
             Some((sequence, mark)) => Ok(Self { file, sequence, mark }),
-            // Created, but the crash came before its first write was durable: nothing can be in the log.
+            // The node crashed after creating the file and before its first write was durable, so the log is empty.
             None if log_is_new => Ok(Self { file, sequence: 0, mark: Mark::default() }),
             None => {
                 Err(WalError::Corrupt { path: path.to_owned(), offset: 0, what: "both slots are damaged" })
@@ -86,7 +87,7 @@ impl HighWater {
         }
     }
 
-    /// Compare with what recovery found in the log.
+    /// Fails if the log that recovery found is behind the mark.
     pub fn check(&self, path: &Path, vote: Option<Vote>, last: Option<LogId>) -> Result<(), WalError> {
         if self.mark.reached_by(vote, last) {
             return Ok(());
@@ -99,7 +100,7 @@ impl HighWater {
         &self.mark
     }
 
-    /// Make `mark` the mark on disk.
+    /// Writes `mark` durably.
     pub fn write(&mut self, mark: Mark) -> io::Result<()> {
         let sequence = self.sequence + 1;
         self.file.write_at(&[&encode(sequence, &mark)], sequence % 2 * SLOT)?;
@@ -109,7 +110,7 @@ impl HighWater {
         Ok(())
     }
 
-    /// Before a truncation: never claim more than what stays.
+    /// Lowers the mark to `last`. Called before a truncation, so that the mark never exceeds the remaining log.
     pub fn lower(&mut self, last: Option<LogId>) -> io::Result<()> {
         if self.mark.last > last { self.write(Mark { last, ..self.mark }) } else { Ok(()) }
     }

@@ -1,7 +1,8 @@
-//! Where each durable entry lies on the disk.
+//! An in-memory index from the log index of each durable entry to its segment and offset.
 //!
-//! Four bytes an entry, one list per segment; entries of a segment are consecutive because a truncation removes
-//! the places of what it cuts off. The writer feeds it after each sync, recovery while reading.
+//! It takes four bytes per entry, in one list per segment. The entries of a segment are consecutive, because a
+//! truncation removes the offsets of the truncated entries. The writer updates the index after each sync, and recovery
+//! builds it while reading.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use super::segment::Segment;
 #[derive(Debug)]
 struct Indexed {
     segment: Arc<Segment>,
-    /// Log index of `places[0]`.
+    /// Log index of `offsets[0]`.
     first: u64,
     /// Offsets of the records.
     places: Vec<u32>,
@@ -27,7 +28,7 @@ impl Indexed {
     }
 }
 
-/// The places of all entries, oldest segment first.
+/// The offsets of all entries, oldest segment first.
 #[derive(Debug, Default)]
 pub struct Index {
     segments: VecDeque<Indexed>,
@@ -37,21 +38,21 @@ pub struct Index {
 #[derive(Debug)]
 pub struct Extent {
     pub segment: Arc<Segment>,
-    /// Log index of the first.
+    /// The log index of the first entry.
     pub first: u64,
     /// Offsets of their records.
     pub places: Vec<u32>,
 }
 
 impl Index {
-    /// Begin a new, last segment.
+    /// Adds a new segment at the end.
     pub fn push(&mut self, segment: Arc<Segment>, used: u32) {
         self.segments.push_back(Indexed { segment, first: 0, places: Vec::new(), used });
     }
 
-    /// Record the effect of the record of the last segment that lies between `offset` and `end`.
+    /// Applies the effect of the record between `offset` and `end` in the last segment.
     ///
-    /// Answers `false` if it is an entry that does not follow its predecessor.
+    /// Returns `false` if it is an entry that does not follow its predecessor.
     #[must_use]
     pub fn apply(&mut self, change: &Change, offset: u32, end: u32) -> bool {
         match change {
@@ -95,7 +96,8 @@ impl Index {
         true
     }
 
-    /// Take out the oldest segment, with its used bytes, if nothing in it is above `purged` and it is not the last.
+    /// Removes and returns the oldest segment and its used bytes, if it has no entry above `purged` and is not the
+    /// last.
     pub fn pop_purged(&mut self, purged: u64) -> Option<(Arc<Segment>, u32)> {
         let oldest = self.segments.front()?;
         if self.segments.len() == 1 || !(oldest.places.is_empty() || oldest.end() <= purged + 1) {
@@ -104,8 +106,8 @@ impl Index {
         self.segments.pop_front().map(|s| (s.segment, s.used))
     }
 
-    /// The places of entries from `start` (included) to `end` (excluded), stopping before `limit` bytes are
-    /// passed but never before the first entry. Empty if `start` is not on disk.
+    /// Returns the locations of the entries in `start..end`, up to `limit` bytes but at least one entry. The result is
+    /// empty if `start` is not on disk.
     #[must_use]
     pub fn extents(&self, start: u64, end: u64, limit: u64) -> Vec<Extent> {
         let mut extents = Vec::new();

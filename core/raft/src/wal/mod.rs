@@ -1,17 +1,17 @@
-//! The write-ahead log: station ④, the durability of everything acknowledged.
+//! The write-ahead log, which makes every acknowledged write durable.
 //!
-//! One directory of numbered segments ([`segment`]), each a chain of checksummed records ([`record`]). Callers
-//! encode into one shared buffer and return ([`queue`]); one thread drains the whole queue, writes it in one
-//! piece, syncs once and only then fires all callbacks ([`writer`]). The newest entries stay in memory
-//! ([`tail`]), older ones are read back from the segments ([`index`], [`storage`]). Starting up reads every
-//! segment ([`recovery`]) and compares the result with a mark kept beside the log ([`high_water`]).
+//! The log is one directory of numbered segments ([`segment`]), each a chain of checksummed records ([`record`]).
+//! Callers encode records into one shared buffer and return ([`queue`]). One thread takes the whole buffer, writes it,
+//! syncs once, and only then runs the callbacks ([`writer`]). The newest entries stay in memory ([`tail`]), and older
+//! ones are read from the segments ([`index`], [`raft_storage`]). At startup, every segment is read ([`recovery`]) and
+//! the result is compared with a mark stored next to the log ([`high_water`]).
 //!
-//! Invariants: nothing is signalled before its sync; entries, votes, truncations and purges take effect on the
-//! disk in the order they were asked for; an error of a write or a sync stops the log for good; recovery drops
-//! only what was never acknowledged, and refuses to start when it cannot be sure of that.
+//! Invariants: nothing is acknowledged before its sync; entries, votes, truncations and purges take effect on disk in
+//! the order of their requests; a write or sync error stops the log permanently; recovery drops only data that was
+//! never acknowledged, and refuses to start when it cannot be sure of that.
 //!
-//! Deliberately not here: compression, encryption, more than one log per directory.
-//! Tested by openraft's own suite, a model, a crash at every operation, and damage of every byte: `tests/it/wal`.
+//! By design, there is no compression, no encryption, and only one log per directory. The tests in `tests/it/wal` use
+//! openraft's own suite, a model, a crash at every operation, and corruption of every byte.
 
 mod appends;
 mod high_water;
@@ -43,12 +43,12 @@ use crate::files::{self, Files};
 use crate::types::{LogId, NodeId, Vote};
 use crate::world;
 
-/// Whose log it is. Written into every segment and compared when the log is opened.
+/// The cluster and node that own a log. It is written into every segment, and checked when the log is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
-    /// Chosen once, when the cluster is founded.
+    /// The cluster ID, which is fixed at bootstrap.
     pub cluster: u128,
-    /// The node within it.
+    /// The node ID.
     pub node: NodeId,
 }
 
@@ -58,7 +58,7 @@ impl fmt::Display for Identity {
     }
 }
 
-/// How the log is kept. Start from [`Options::new`].
+/// The configuration of the log. Start from [`Options::new`].
 #[derive(Debug, Clone)]
 pub struct Options {
     pub identity: Identity,
@@ -67,17 +67,17 @@ pub struct Options {
     pub segment_bytes: u32,
     /// Memory for the newest entries, in bytes.
     pub tail_bytes: usize,
-    /// A new segment is zero-filled this many bytes ahead of the records, so that most syncs move data only. A
-    /// recycled one needs no filling.
+    /// A new segment is zero-filled this many bytes ahead of the records, so that most syncs need no metadata update.
+    /// A recycled segment needs no filling.
     pub fill_bytes: u32,
-    /// Purged segments kept for use again. At least one spare is always kept if the disk has room.
+    /// How many purged segments are kept for reuse. At least one spare is always kept if the disk has space.
     pub spares: usize,
-    /// Where the high-water file lives; by default in the log's directory.
+    /// The path of the high-water file. By default it is in the log's directory.
     pub high_water: Option<PathBuf>,
-    /// Least time between two writes of the high-water file, votes excepted.
+    /// The minimum time between two writes of the high-water file, except for votes.
     pub high_water_interval: Duration,
-    /// How long a committed index may wait for a batch to travel with before it is written alone, and how often
-    /// a full disk is tried again.
+    /// How long a commit index may wait for a batch before it is written on its own. Also the retry interval on a
+    /// full disk.
     pub tick: Duration,
 }
 
@@ -98,11 +98,11 @@ impl Options {
     }
 }
 
-/// Vote and marks of the log at one point.
+/// The vote and the purged, last and committed log IDs at one point in time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stamp {
     pub vote: Option<Vote>,
-    /// Entries up to and including this one are gone.
+    /// Entries up to and including this one have been purged.
     pub purged: Option<LogId>,
     /// The last entry, or `purged` if there is none after it.
     pub last: Option<LogId>,
@@ -128,7 +128,7 @@ impl Stamp {
     }
 }
 
-/// What recovery found.
+/// A summary of what recovery found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
     pub stamp: Stamp,
@@ -140,7 +140,7 @@ pub struct Recovered {
     pub torn: bool,
 }
 
-/// Why a log cannot be opened. None of these changes what is on the disk.
+/// Why a log cannot be opened. The data on disk is unchanged after any of these errors.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
     #[error("data directory locked: another process is using it path={}", path.display())]
@@ -153,12 +153,12 @@ pub enum WalError {
         path.display()
     )]
     Corrupt { path: PathBuf, offset: u64, what: &'static str },
-    #[error("log written by a newer version, upgrade this node: path={} format={found} known={known}", path.display())]
+    #[error("log written by a newer version; upgrade this node path={} format={found} known={known}", path.display())]
     NewerFormat { path: PathBuf, found: u32, known: u32 },
-    #[error("log of another node: path={} found: {found} expected: {expected}", path.display())]
+    #[error("the log belongs to another node path={} found: {found} expected: {expected}", path.display())]
     Foreign { path: PathBuf, found: Identity, expected: Identity },
     #[error(
-        "log went backwards: it once held more than it does now (a restored or swapped directory?), so this node \
+        "log went backwards: it has less data than before, as after a restored or swapped directory, so this node \
          must not vote; remove it from the cluster and let it join again with an empty directory \
          path={} once: {} found: {}",
         path.display(), Position(mark.vote, mark.last), Position(*vote, *last)
@@ -173,7 +173,7 @@ impl WalError {
         Self::Io { what, path: path.to_owned(), source }
     }
 
-    /// Whether there was no room for it.
+    /// Returns whether the error is caused by a full disk.
     #[must_use]
     pub fn is_full(&self) -> bool {
         matches!(self, Self::Io { source, .. } if files::is_full(source))
@@ -196,8 +196,8 @@ impl fmt::Display for Position {
     }
 }
 
-/// The log: openraft's storage and log reader at once. Clones share it; when the last one goes, everything
-/// queued is written, the thread ends and the directory is unlocked (dropping it blocks for that long).
+/// The write-ahead log, which implements openraft's log storage and log reader. Clones share it. Dropping the last
+/// one blocks until everything queued is written, the thread has ended and the directory is unlocked.
 #[derive(Clone)]
 pub struct Wal {
     inner: Arc<Inner>,
@@ -210,7 +210,7 @@ struct Inner {
 }
 
 impl Wal {
-    /// Open the log in `dir`, creating it if the directory is empty or absent. Blocks: reads the whole log.
+    /// Opens the log in `dir`, and creates it if the directory is empty or absent. Blocks while it reads the whole log.
     ///
     /// # Errors
     /// See [`WalError`].
@@ -229,32 +229,32 @@ impl Wal {
         let (state, recovered) = recovery::recover(files, dir, options)?;
         let (shared, writer) = writer::prepare(state);
         let thread = world::Thread::start("wal", writer.run())
-            .map_err(|e| WalError::io("start the thread of the log", dir, e))?;
+            .map_err(|e| WalError::io("start the log writer thread", dir, e))?;
         let inner = Inner { shared, thread, _lock: lock };
         Ok((Self { inner: Arc::new(inner) }, recovered))
     }
 
-    /// Whether the disk has no room for the next segment. The log goes on in the reserved space of the current
-    /// and the spare segment: refuse new writes of clients (507), let internal ones pass. It ends by itself once
-    /// there is room, or a purge has freed a segment.
+    /// Returns whether the disk has no space for the next segment. The log continues in the space reserved for the
+    /// current and the spare segment, so callers should reject new client writes (507) and allow internal ones. The
+    /// condition clears when there is space again or a purge has freed a segment.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.inner.shared.is_full()
     }
 
-    /// Keep no more than one spare segment while the disk has no room for others.
+    /// Sets whether disk space is low. While it is, at most one spare segment is kept.
     pub fn give_back(&self, tight: bool) {
         self.inner.shared.set_tight(tight);
     }
 
-    /// Why the log has stopped, if it has: a write or a sync failed. The node must stop; nothing will be written
-    /// or acknowledged any more.
+    /// Returns the reason if the log has stopped, as after a failed write or sync. The node must then stop, because
+    /// nothing more will be written or acknowledged.
     #[must_use]
     pub fn failure(&self) -> Option<Arc<str>> {
         self.inner.shared.failed.borrow().clone()
     }
 
-    /// Wait until the log has stopped because of an error; answers the reason. For ever if all is well.
+    /// Waits until the log has stopped because of an error, and returns the reason. Never resolves on a healthy log.
     pub async fn failed(&self) -> Arc<str> {
         let mut failed = self.inner.shared.failed.subscribe();
         loop {
@@ -267,7 +267,7 @@ impl Wal {
         }
     }
 
-    /// Bytes of durable log since the last purge, rounded up by at most the records that are not entries.
+    /// Returns the bytes of durable log since the last purge. This may include records that are not entries.
     #[must_use]
     pub fn log_bytes(&self) -> u64 {
         self.inner.shared.log_bytes()
@@ -291,7 +291,7 @@ impl Wal {
         self.inner.shared.stats.clone()
     }
 
-    /// Vote, purged, last and committed as asked for so far, durable or not.
+    /// Returns the vote and the purged, last and committed log IDs, including changes that are not durable yet.
     #[must_use]
     pub fn stamp(&self) -> Stamp {
         self.inner.shared.stamp()

@@ -1,7 +1,7 @@
-//! What callers and the writing thread share: the queue, the log as asked for, the entries in memory.
+//! The state that callers share with the writer thread: the pending batch, the log's logical state, and cached entries.
 //!
-//! Callers encode records straight into the pending batch. The writer swaps it for an empty one, so that two
-//! buffers serve for ever and an entry costs no allocation and, while the writer is busy, no system call.
+//! Callers encode records directly into the pending batch. The writer swaps it for an empty one, so the same two
+//! buffers are reused forever. An entry costs no allocation and, while the writer is busy, no system call.
 
 use std::io;
 use std::ops::Range;
@@ -20,7 +20,7 @@ use crate::codec;
 use crate::types::{Entry, LogId, Types, Vote};
 use crate::world::Bell;
 
-/// Who wants to hear of a sync.
+/// A caller that waits for a sync.
 pub enum Waiter {
     Append(IOFlushed<Types>),
     Vote(oneshot::Sender<io::Result<()>>),
@@ -35,7 +35,7 @@ impl Waiter {
     }
 }
 
-/// Records on their way to the disk together.
+/// Records that are written and synced together.
 #[derive(Default)]
 pub struct Batch {
     pub bytes: Vec<u8>,
@@ -43,14 +43,11 @@ pub struct Batch {
     pub entries: u64,
     pub waiters: Vec<Waiter>,
     /// The lowest last log id that a truncation in this batch leaves.
-    #[expect(
-        clippy::option_option,
-        reason = "no truncation, and a truncation that leaves nothing, are two things"
-    )]
+    #[expect(clippy::option_option, reason = "no truncation differs from a truncation that leaves nothing")]
     pub truncated: Option<Option<LogId>>,
-    /// Holds a vote: the high-water file follows at once.
+    /// The batch contains a vote, so the high-water file is updated immediately after it.
     pub vote: bool,
-    /// Something in it must be durable.
+    /// The batch contains a record that must be synced.
     pub sync: bool,
 }
 
@@ -60,14 +57,14 @@ impl Batch {
         record::put(&mut self.bytes, kind, body)
     }
 
-    /// Tell those who wait that it is durable.
+    /// Notifies the waiters that the batch is durable.
     pub fn answer(&mut self) {
         for waiter in self.waiters.drain(..) {
             waiter.done(Ok(()));
         }
     }
 
-    /// Empty it, keeping the buffers unless they have grown beyond use.
+    /// Empties the batch. The buffers are kept, but the byte buffer shrinks to at most 8 MiB.
     pub fn clear(&mut self) {
         let mut bytes = std::mem::take(&mut self.bytes);
         bytes.clear();
@@ -82,13 +79,13 @@ impl Batch {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Writer {
     Busy,
-    /// Waiting, but it will look again within a tick.
+    /// Waiting with a timeout of one tick.
     Dozing,
     Asleep,
 }
 
 pub struct State {
-    /// The log as asked for.
+    /// The logical state of the log, including queued changes.
     pub stamp: Stamp,
     /// Log index of the oldest entry, or of the next one if there is none.
     pub first: u64,
@@ -110,13 +107,13 @@ pub struct Shared {
     pub stats: Arc<WalStats>,
     pub failed: watch::Sender<Option<Arc<str>>>,
     full: AtomicBool,
-    /// Others need the room of spare segments.
+    /// Disk space is low, so extra spare segments should be deleted.
     tight: AtomicBool,
 }
 
-/// Entries of a range: what is in memory, and where the rest is.
+/// The entries of a range: those that are in memory, and the disk locations of the rest.
 pub struct Found {
-    /// What the log holds of the range asked for.
+    /// The part of the requested range that the log contains.
     pub range: Range<u64>,
     pub on_disk: Vec<Extent>,
     pub in_memory: Vec<Entry>,
@@ -190,7 +187,7 @@ impl Shared {
         self.wake.ring();
     }
 
-    /// Stop for good: nothing is accepted any more.
+    /// Stops the log permanently. Nothing more is accepted.
     pub fn fail(&self, reason: &str) {
         let reason: Arc<str> = reason.into();
         self.lock().failure.get_or_insert_with(|| reason.clone());
@@ -201,7 +198,7 @@ impl Shared {
         });
     }
 
-    /// Queue entries; they can be read when this returns.
+    /// Queues entries. They can be read as soon as this returns.
     pub fn append(
         &self,
         entries: impl IntoIterator<Item = Entry>,
@@ -231,7 +228,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Queue a vote; the answer tells when it is durable.
+    /// Queues a vote. The returned receiver resolves when it is durable.
     pub fn vote(&self, vote: &Vote) -> io::Result<oneshot::Receiver<io::Result<()>>> {
         let mut state = self.accepting()?;
         state.stamp.vote = Some(*vote);
@@ -244,8 +241,8 @@ impl Shared {
         Ok(durable)
     }
 
-    /// Queue the removal of everything after `last`. What is committed was acknowledged and applied: a leader that has
-    /// something else there was elected by a member that had lost it, and the log stops instead.
+    /// Queues the removal of all entries after `last`. If that would remove committed entries, the log stops instead:
+    /// they were acknowledged, so a leader without them must have been elected by a member that lost its data.
     pub fn truncate(&self, last: Option<LogId>) -> io::Result<()> {
         let mut state = self.accepting()?;
         let last = last.max(state.stamp.purged);
@@ -255,7 +252,7 @@ impl Shared {
         if let Some(committed) = state.stamp.committed.filter(|committed| Some(*committed) > last) {
             drop(state);
             let reason = format!(
-                "the leader does not have what was acknowledged: it goes on after log entry {}, and this node holds what was acknowledged up to {}. A member has voted without its data. Keep this directory: see \"Acknowledged writes are missing\" in docs/operations/clustering.md",
+                "the leader is missing acknowledged writes: its log diverges after entry {}, but this node has acknowledged entries up to {}. A member must have voted after losing its data. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/clustering.md",
                 last.map_or(0, |id| id.index),
                 committed.index
             );
@@ -272,7 +269,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Queue the removal of everything up to and including `upto`.
+    /// Queues the removal of all entries up to and including `upto`.
     pub fn purge(&self, upto: LogId) -> io::Result<()> {
         let mut state = self.accepting()?;
         if state.stamp.purged.is_some_and(|purged| purged.index >= upto.index) {
@@ -287,7 +284,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Note the committed log id; it travels with the next batch, or alone after a tick, and is never waited for.
+    /// Records the committed log ID. It is written with the next batch, or alone after a tick. No caller waits for it.
     pub fn committed(&self, committed: Option<LogId>) -> io::Result<()> {
         let mut state = self.accepting()?;
         if state.stamp.committed != committed {
@@ -300,8 +297,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Entries from `start` (included) to `end` (excluded) that the log holds. With a limit in bytes the answer may
-    /// be cut short, but has at least one entry if there is one.
+    /// Locates the entries in `start..end` that the log contains. With a limit in bytes the result may be shorter, but
+    /// it has at least one entry if there is one.
     pub fn find(&self, start: u64, end: u64, limit: Option<usize>) -> Found {
         let state = self.lock();
         let start = start.max(state.first);
@@ -338,7 +335,7 @@ impl Shared {
     }
 }
 
-/// What an append changes step by step, as it was before.
+/// The values to restore if an append fails partway.
 struct Before {
     records: u64,
     entries: u64,
@@ -382,7 +379,7 @@ impl State {
         self.first = before.first;
     }
 
-    /// Move what is pending into `batch`, which is empty, and answer its number; `None` if nothing is.
+    /// Moves the pending records into the empty `batch`, and returns its number. Returns `None` if nothing is pending.
     pub fn take(&mut self, batch: &mut Batch) -> Option<u64> {
         if self.committed_changed {
             self.committed_changed = false;

@@ -1,4 +1,4 @@
-//! One record of the log: framing, checksum, chain.
+//! The format of one log record: its framing, its checksum, and the chain that links it to the previous record.
 //!
 //! ```text
 //! 0 crc      CRC32C, started from the segment's seed, of every byte after it up to and including the padding
@@ -8,9 +8,9 @@
 //! 16 previous  crc of the record before it (of the header, for the first)
 //! 20 body, then zeros up to a multiple of eight
 //! ```
-//! The seed holds the segment number, so stale records of a recycled file never pass. `previous` is the chain:
-//! a record that is valid by itself but does not follow its predecessor is not part of the log. `synced` tells a
-//! torn tail from damage: a valid record that claims a broken offset was durable is a witness of corruption.
+//! The seed includes the segment number, so stale records in a recycled file never pass the checksum. `previous` forms
+//! the chain: a valid record that does not follow its predecessor is not part of the log. `synced` distinguishes a torn
+//! tail from corruption: if a valid record says that a broken offset had been synced, the log is corrupt.
 
 use super::Stamp;
 use crate::codec::{self, Input, Malformed};
@@ -21,7 +21,7 @@ pub const HEAD: usize = 20;
 /// Records start at multiples of this.
 pub const ALIGN: usize = 8;
 
-/// What a record says.
+/// The type of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Append = 1,
@@ -51,7 +51,7 @@ pub enum Change {
     Vote(Vote),
     /// The new last log id.
     Truncate(Option<LogId>),
-    /// Everything up to and including this is gone.
+    /// All entries up to and including this one are purged.
     Purge(LogId),
     Committed(Option<LogId>),
 }
@@ -72,7 +72,7 @@ impl Change {
         Ok(change)
     }
 
-    /// Carry the change over to the summary of the log.
+    /// Applies the effect to the summary of the log.
     pub fn apply(&self, stamp: &mut Stamp) {
         match *self {
             Self::Append(id) => stamp.last = Some(id),
@@ -89,8 +89,8 @@ impl Change {
     }
 }
 
-/// Append a record to `out`; `body` writes its body. Checksum, chain and synced offset are filled in by [`seal`].
-/// Answers its size.
+/// Appends a record to `out`, and returns its size. `body` writes its body. The checksum, the chain and the synced
+/// offset are filled in later by [`seal`].
 pub fn put(out: &mut Vec<u8>, kind: Kind, body: impl FnOnce(&mut Vec<u8>)) -> usize {
     let start = out.len();
     out.extend_from_slice(&[0; HEAD]);
@@ -114,7 +114,8 @@ pub fn claimed_size(bytes: &[u8]) -> usize {
     size(word(bytes, 4) as usize)
 }
 
-/// Fill in what depends on the place of a record in its segment. Answers its checksum, the next link of the chain.
+/// Fills in the fields that depend on the record's position in its segment. Returns its checksum, which is the next
+/// link of the chain.
 pub fn seal(record: &mut [u8], seed: u32, synced: u32, previous: u32) -> u32 {
     record[12..16].copy_from_slice(&synced.to_le_bytes());
     record[16..20].copy_from_slice(&previous.to_le_bytes());
@@ -129,11 +130,11 @@ pub fn seal(record: &mut [u8], seed: u32, synced: u32, previous: u32) -> u32 {
 /// If `bytes` is not such a record.
 #[must_use]
 pub fn contents(bytes: &[u8]) -> (Kind, &[u8]) {
-    let kind = Kind::from_byte(bytes[8]).expect("a record we made");
+    let kind = Kind::from_byte(bytes[8]).expect("a record written by `put` has a valid kind");
     (kind, &bytes[HEAD..HEAD + word(bytes, 4) as usize])
 }
 
-/// A record whose checksum is right.
+/// A record with a valid checksum.
 #[derive(Debug, Clone, Copy)]
 pub struct Record<'a> {
     pub kind: Kind,
@@ -144,13 +145,13 @@ pub struct Record<'a> {
     pub size: usize,
 }
 
-/// Whether a record could begin at the front of `bytes`, as far as that can be told from a glance.
+/// Returns whether a record could begin at the front of `bytes`. This is a quick check of the kind byte only.
 #[must_use]
 pub fn may_start(bytes: &[u8]) -> bool {
     bytes.get(8).is_none_or(|kind| Kind::from_byte(*kind).is_some())
 }
 
-/// The record at the front of `bytes`, if there is a whole and valid one of this segment.
+/// Parses the record at the front of `bytes`, if it is complete and valid for the segment with this seed.
 #[must_use]
 pub fn parse(bytes: &[u8], seed: u32) -> Option<Record<'_>> {
     let kind = Kind::from_byte(*bytes.get(8)?)?;

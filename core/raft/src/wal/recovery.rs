@@ -1,9 +1,9 @@
-//! Reading the log back when a node starts.
+//! Recovers the log when a node starts.
 //!
-//! Every segment but the last must end exactly where its successor says. In the last one the records stop at the
-//! first that is broken: that is the torn end of a batch nobody was told about, unless a valid record further on
-//! says that this place had been synced before it was written; then the disk has lost something acknowledged and
-//! the node refuses to start. Nothing is repaired before all checks have passed.
+//! Every segment but the last must end exactly where its successor's header says. In the last segment, the log ends at
+//! the first broken record, which is taken to be the torn tail of an unacknowledged batch. But if a later valid record
+//! shows that this offset had already been synced, the disk has lost acknowledged data and the node refuses to start.
+//! Nothing is repaired until all checks have passed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ pub struct Opened {
     pub index: Index,
 }
 
-/// Open the log in `dir`, or begin one.
+/// Opens the log in `dir`, or creates a new one.
 pub fn recover(files: Arc<dyn Files>, dir: &Path, options: Options) -> Result<(Opened, Recovered), WalError> {
     let names = files.list(dir).map_err(|e| WalError::io("list", dir, e))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::parse_name(name)).collect();
@@ -70,13 +70,13 @@ pub fn recover(files: Arc<dyn Files>, dir: &Path, options: Options) -> Result<(O
     }
     let segment = match replay.last.take() {
         Some(segment) => {
-            // All that was found may so far only be in memory: names, records and mark.
+            // The names, records and mark that were read may exist only in the page cache so far.
             files.sync_dir(dir).map_err(|e| WalError::io("sync", dir, e))?;
             let mut settle = || -> Result<(), WalError> {
                 repair(&segment, &ending).map_err(|e| WalError::io("repair", &segment.path, e))?;
                 high_water.write(*high_water.mark()).map_err(|e| WalError::io("write", &mark_path, e))
             };
-            // Where what is written over goes somewhere else a full disk has no room for it, but for that of a spare.
+            // On a full copy-on-write file system, overwriting fails until a spare segment is deleted.
             while let Err(e) = settle() {
                 match spares.pop() {
                     Some(spare) if e.is_full() => {
@@ -99,7 +99,7 @@ pub fn recover(files: Arc<dyn Files>, dir: &Path, options: Options) -> Result<(O
     Ok((opened, recovered))
 }
 
-/// The log as far as it has been read.
+/// The state of the log while it is being read.
 struct Replay {
     options: Options,
     stamp: Stamp,
@@ -109,7 +109,7 @@ struct Replay {
     end: End,
     /// Offset in the last segment that its last record says was synced.
     synced: u32,
-    /// The oldest segment found is the first there ever was.
+    /// The oldest segment on disk is the first segment of the log, so none has been deleted.
     whole: bool,
 }
 
@@ -118,7 +118,7 @@ struct Replay {
 struct Ending {
     /// The last batch: it may have been written without having been synced.
     last_batch: Option<(u32, u32)>,
-    /// Where records of an unfinished batch lie behind a broken one.
+    /// The byte range of records of an unfinished batch that follow a broken record.
     leftovers: Option<(u32, u32)>,
 }
 
@@ -136,7 +136,7 @@ impl Replay {
         }
     }
 
-    /// Read the next segment; hold its entries in memory if `keep`.
+    /// Reads the next segment. With `keep`, its entries are also cached in memory.
     fn segment(&mut self, files: &dyn Files, dir: &Path, number: u64, keep: bool) -> Result<(), WalError> {
         let (segment, header) = Segment::open(files, dir, number)?;
         if header.identity != self.options.identity {
@@ -194,7 +194,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Judge what lies behind the last good record.
+    /// Examines the bytes after the last valid record, to tell a torn tail from corruption.
     fn ending(&self) -> Result<Ending, WalError> {
         let Some(segment) = &self.last else { return Ok(Ending::default()) };
         let read = |e| WalError::io("read", &segment.path, e);
@@ -241,7 +241,7 @@ impl Replay {
         }
     }
 
-    /// Begin the first segment of a new log.
+    /// Creates the first segment of a new log.
     fn begin(
         &mut self,
         files: &dyn Files,
@@ -249,7 +249,7 @@ impl Replay {
         options: &Options,
         spare: Option<Spare>,
     ) -> Result<Arc<Segment>, WalError> {
-        let failed = |e: io::Error| WalError::io("begin the log", dir, e);
+        let failed = |e: io::Error| WalError::io("create the log", dir, e);
         let spare = match spare {
             Some(spare) => spare,
             None => Spare::create(files, dir, 1, options.segment_bytes).map_err(failed)?,
@@ -263,11 +263,11 @@ impl Replay {
     }
 }
 
-/// Make what was recovered durable, and what was not recovered unreadable.
+/// Makes the recovered records durable, and erases those that were not recovered.
 ///
 /// The last batch may only have been in the page cache: after a failed sync such pages look clean, so they are
-/// written again rather than just synced. Leftovers would come back to life if a later record happened to
-/// repeat the broken one before them.
+/// written again rather than just synced. Leftover records would become part of the log again if a later record
+/// happened to be identical to the broken one before them.
 fn repair(segment: &Segment, ending: &Ending) -> io::Result<()> {
     if let Some((from, to)) = ending.last_batch {
         let mut bytes = vec![0; (to - from) as usize];

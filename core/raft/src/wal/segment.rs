@@ -1,8 +1,8 @@
-//! One file of the log: a header block, then records, then space already reserved.
+//! A segment file of the log, which consists of a header block, records, and preallocated space.
 //!
-//! The header is durable before the file gets its name, so a named segment always has a good header. It says
-//! where the segment before it ended and with which checksum: only the last segment can have a torn tail. It also
-//! sums up vote, purged, last and committed, so that older segments can go.
+//! The header is durable before the file gets its name, so a named segment always has a valid header. The header
+//! records the end offset and the checksum of the previous segment, so only the last segment can have a torn tail. It
+//! also holds the vote and the purged, last and committed log IDs, so that older segments can be deleted.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,14 +33,14 @@ pub struct End {
 pub struct Header {
     pub number: u64,
     pub identity: Identity,
-    /// The end of the segment before; absent in the first.
+    /// The end of the previous segment. `None` in the first segment.
     pub previous: Option<End>,
-    /// The log as of the end of the segment before.
+    /// The state of the log at the end of the previous segment.
     pub stamp: Stamp,
 }
 
 impl Header {
-    /// The block, and the checksum in it.
+    /// Returns the header block and its checksum.
     fn encode(&self) -> (Vec<u8>, u32) {
         let mut out = Vec::with_capacity(HEADER as usize);
         out.extend_from_slice(MAGIC);
@@ -94,7 +94,7 @@ impl From<Malformed> for HeaderFault {
     }
 }
 
-/// An open segment file. Shared by the writer, the index and readers; recycled only when nobody else holds it.
+/// An open segment file, shared by the writer, the index and readers. It is recycled only when it has no other handle.
 #[derive(Debug)]
 pub struct Segment {
     pub number: u64,
@@ -107,7 +107,7 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Turn a spare with a durable header ([`Spare::prepare`]) into the segment of that number: give the file its name.
+    /// Renames a spare with a durable header ([`SpareSegment::prepare`]) to become the segment with this number.
     pub fn begin(
         files: &dyn Files,
         dir: &Path,
@@ -121,7 +121,7 @@ impl Segment {
         Ok(Self { number, path, file: spare.file, seed: seed(number, header_crc), header_crc })
     }
 
-    /// Open an existing segment and read its header.
+    /// Opens an existing segment and reads its header.
     pub fn open(files: &dyn Files, dir: &Path, number: u64) -> Result<(Self, Header), WalError> {
         let path = dir.join(name(number));
         let file = files.open(&path).map_err(|e| WalError::io("open", &path, e))?;
@@ -161,7 +161,7 @@ pub fn parse_name(name: &str) -> Option<u64> {
 /// Suffix of the names of spares.
 pub const SPARE: &str = ".spare";
 
-/// A file that waits to become a segment: space reserved, contents irrelevant.
+/// A preallocated file that will become a segment. Its contents are irrelevant.
 #[derive(Debug)]
 pub struct Spare {
     pub path: PathBuf,
@@ -171,7 +171,7 @@ pub struct Spare {
 }
 
 impl Spare {
-    /// Reserve a new file of `length` bytes. It is removed again if there is no room.
+    /// Creates a file and allocates `length` bytes. The file is removed again if that fails.
     pub fn create(files: &dyn Files, dir: &Path, number: u64, length: u32) -> io::Result<Self> {
         let path = spare_path(dir, number);
         let file = files.create(&path)?;
@@ -183,8 +183,8 @@ impl Spare {
         Ok(Self { path, file, filled: 0 })
     }
 
-    /// Write the header, durably, and answer its checksum. It may find no room where what is written over goes somewhere
-    /// else; then it can be tried again, because all of it is written again.
+    /// Writes the header durably, and returns its checksum. On a copy-on-write file system this can fail for lack of
+    /// space. It is safe to retry then, because the whole header is written again.
     pub fn prepare(&self, header: &Header) -> io::Result<u32> {
         let (block, header_crc) = header.encode();
         self.file.write_at(&[&block], 0)?;
@@ -192,7 +192,7 @@ impl Spare {
         Ok(header_crc)
     }
 
-    /// Take over a spare left by an earlier run, if it has the right length.
+    /// Reuses a spare from an earlier run if it has the right length and is overwritten in place. Deletes it otherwise.
     pub fn adopt(files: &dyn Files, path: &Path, length: u32) -> io::Result<Option<Self>> {
         let file = files.open(path)?;
         if file.len()? != u64::from(length) || !file.is_in_place() {
@@ -204,13 +204,13 @@ impl Spare {
     }
 }
 
-/// Where the spare made from, or meant for, segment `number` lives.
+/// Returns the path of the spare that was recycled from, or created for, segment `number`.
 #[must_use]
 pub fn spare_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}{SPARE}"))
 }
 
-/// Records of a segment, read through a window of a few hundred KiB.
+/// Reads the records of a segment through a buffer of a few hundred KiB.
 #[derive(Debug)]
 pub struct Scan<'a> {
     segment: &'a Segment,
@@ -244,7 +244,7 @@ impl<'a> Scan<'a> {
         &self.window[usize::try_from(offset - self.start).expect("inside the window")..]
     }
 
-    /// Have at least `count` bytes from `offset` in the window; `false` if the file is too short.
+    /// Loads at least `count` bytes from `offset` into the window. Returns `false` if the file is too short.
     fn load(&mut self, offset: u64, count: usize) -> io::Result<bool> {
         let end = offset + count as u64;
         if end > self.length {

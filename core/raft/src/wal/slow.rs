@@ -1,4 +1,4 @@
-//! Slow fsyncs in the log for people: the first at once, then one line a minute at most.
+//! Throttles the warnings about slow fsyncs: the first is logged at once, and then at most one a minute.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub struct Slow {
 }
 
 impl Slow {
-    /// If a line is due for this fsync: how many others were slow since the last line.
+    /// If this fsync should be logged, returns how many other slow ones were suppressed since the last warning.
     pub fn is_due(&mut self, began: Instant, took: Duration) -> Option<u64> {
         if took < SLOW {
             return None;

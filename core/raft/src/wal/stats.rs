@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use super::appends::Appends;
 
-/// Counts per bucket: bucket `i` holds values below `2^i` (and not below `2^(i-1)`), the last one all above.
+/// A histogram with power-of-two buckets. Bucket `i` counts values from `2^(i-1)` to below `2^i`, and the last one
+/// also counts all greater values.
 #[derive(Debug, Default)]
 pub struct Histogram {
     buckets: [AtomicU64; 28],
@@ -22,7 +23,7 @@ impl Histogram {
         self.sum.fetch_add(value, Relaxed);
     }
 
-    /// Count a time, in microseconds.
+    /// Records a duration, in microseconds.
     pub(crate) fn time(&self, took: Duration) {
         self.observe(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
     }
@@ -47,7 +48,7 @@ impl Histogram {
     }
 }
 
-/// What the log has done since it was opened.
+/// The counters of the log since it was opened.
 #[derive(Debug, Default)]
 pub struct WalStats {
     /// Duration of each fsync of a segment, in microseconds.
@@ -101,12 +102,12 @@ impl WalStats {
         self.bytes.load(Relaxed)
     }
 
-    /// Segments begun behind a full one.
+    /// Segments started because the previous one was full.
     pub fn segments(&self) -> u64 {
         self.segments.load(Relaxed)
     }
 
-    /// Segment files used again after a purge.
+    /// Segment files reused after a purge.
     pub fn recycled_segments(&self) -> u64 {
         self.recycled.load(Relaxed)
     }

@@ -1,7 +1,7 @@
-//! The log as openraft sees it: storage and reader.
+//! Implements openraft's log storage and log reader traits for the write-ahead log.
 //!
-//! Entries in memory are answered at once; those on disk are read on a blocking thread, a few hundred KiB at a
-//! time. Streams go in pieces of [`PIECE`], so that replaying a long log never holds all of it in memory.
+//! Cached entries are returned at once. Entries on disk are read on a blocking thread, a few hundred KiB at a time.
+//! Streams fetch [`MAX_READ_BYTES`] at a time, so that replaying a long log never holds all of it in memory.
 
 use std::fmt::{Debug, Display};
 use std::io;
@@ -26,7 +26,7 @@ use crate::codec;
 use crate::types::{Entry, LeaderId, LogId, Types, Vote};
 use crate::world;
 
-/// Most bytes of entries in one answer of `limited_get_log_entries`, unless one entry alone is larger.
+/// The most bytes of entries that `limited_get_log_entries` returns, unless a single entry is larger.
 pub const PIECE: usize = 2 << 20;
 
 impl Wal {
@@ -41,7 +41,7 @@ impl Wal {
             let reading = world::spawn_blocking(move || read_extents(&on_disk));
             entries = reading.await.map_err(io::Error::other)??;
         }
-        // Only a limit may cut the answer short, and nothing may leave a hole in it.
+        // Only a limit may shorten the result, and it must never have a gap.
         let next = entries.last().map_or(range.start, |last: &Entry| last.log_id.index + 1);
         let reached = in_memory.last().map_or(next, |last| last.log_id.index + 1);
         let joined = in_memory.first().is_none_or(|first| first.log_id.index == next);
@@ -90,7 +90,7 @@ fn damaged(what: impl Display, index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("log damaged: {what} index={index}"))
 }
 
-/// A stream over part of the log that fetches piece after piece.
+/// The state of a stream over a range of the log, which fetches entries in bounded pieces.
 struct Pieces {
     wal: Wal,
     next: u64,
@@ -105,7 +105,7 @@ impl Pieces {
         Self { wal: wal.clone(), next, end, piece: Vec::new().into_iter(), over: false }
     }
 
-    /// Whether the next entry needs another piece.
+    /// Returns whether another piece must be fetched for the next entry.
     fn is_spent(&self) -> bool {
         self.piece.as_slice().is_empty() && self.next < self.end
     }
@@ -177,7 +177,7 @@ impl RaftLogReader<Types> for Wal {
             }
             if pieces.is_spent() && !pieces.over {
                 let fetched = pieces.fetch().await;
-                // The entries are this leader's only if it still led after they were read.
+                // The entries belong to this leader only if it was still the leader after they were read.
                 let failed = match fetched {
                     Err(e) => Some(LeaderBoundedStreamError::IoError(e)),
                     Ok(()) if !leads(&pieces.wal, leader) => {
@@ -217,7 +217,7 @@ impl RaftLogStorage<Types> for Wal {
         if Flaw::VoteBeforeSync.is_on() {
             return Ok(());
         }
-        durable.await.map_err(|_| stopped("the writing thread is gone"))?
+        durable.await.map_err(|_| stopped("the writer thread has exited"))?
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

@@ -1,14 +1,14 @@
-//! The newest entries in memory.
+//! Caches the newest log entries in memory.
 //!
-//! Bounded by bytes, with one exception: an entry that is not yet durable stays, because it can be read nowhere
-//! else. Cloning an entry shares its command.
+//! The cache is bounded in bytes, except that an entry stays until it is durable, because it cannot be read from
+//! anywhere else. Cloning an entry shares its command.
 
 use std::collections::VecDeque;
 
 use crate::codec;
 use crate::types::{Entry, LogId};
 
-/// Memory an entry takes beside its encoded length.
+/// The memory that an entry takes in addition to its encoded length, in bytes.
 const OVERHEAD: usize = 96;
 
 #[derive(Debug)]
@@ -39,21 +39,21 @@ impl Tail {
         self.entries.front().map(|held| held.entry.log_id.index)
     }
 
-    /// Add the next entry, which batch number `batch` will make durable.
+    /// Adds the next entry, which batch number `batch` will make durable.
     pub fn push(&mut self, entry: Entry, batch: u64) {
         let bytes = codec::entry_length(&entry) + OVERHEAD;
         self.bytes += bytes;
         self.entries.push_back(Held { entry, bytes, batch });
     }
 
-    /// Forget old entries above the limit, as far as they are durable: their batch is `durable` or older.
+    /// Evicts the oldest entries while the cache exceeds its limit, but only those whose batch is `durable` or older.
     pub fn trim(&mut self, durable: u64) {
         while self.bytes > self.limit && self.entries.front().is_some_and(|held| held.batch <= durable) {
             self.pop_front();
         }
     }
 
-    /// Drop the entries after `last`.
+    /// Drops the entries after `last`.
     pub fn truncate(&mut self, last: Option<&LogId>) {
         let keep = last.map_or(0, |id| id.index + 1);
         while self.entries.back().is_some_and(|held| held.entry.log_id.index >= keep) {
@@ -62,15 +62,15 @@ impl Tail {
         }
     }
 
-    /// Drop the entries up to and including `index`.
+    /// Drops the entries up to and including `index`.
     pub fn purge(&mut self, index: u64) {
         while self.first().is_some_and(|first| first <= index) {
             self.pop_front();
         }
     }
 
-    /// Clones of the entries from `start` (included) to `end` (excluded) that are held, at most `limit` bytes of
-    /// them but at least one. The answer starts at `start` or is empty.
+    /// Returns clones of the cached entries in `start..end`, up to `limit` bytes but at least one entry. The result
+    /// either begins at `start` or is empty.
     #[must_use]
     pub fn range(&self, start: u64, end: u64, limit: usize) -> Vec<Entry> {
         let Some(skip) = self.first().and_then(|first| start.checked_sub(first)) else { return Vec::new() };

@@ -1,8 +1,9 @@
-//! The one thread that writes: drain the queue, write, sync, answer, then tidy up.
+//! The log's writer thread. It takes the pending batch, writes and syncs it, notifies the waiters, and then recycles
+//! segments and updates the high-water mark.
 //!
-//! A batch is one contiguous buffer, so one positioned write per segment is enough; the only other part of it is
-//! zeros written ahead of the records into space that has never been written, because a sync that also has to
-//! turn reserved blocks into written ones costs a journal commit.
+//! A batch is one contiguous buffer, so one positioned write per segment is enough. That write also fills the space
+//! ahead of the records with zeros if it has never been written, because a sync that has to convert preallocated
+//! blocks to written ones costs a journal commit.
 
 use std::io;
 use std::path::PathBuf;
@@ -23,7 +24,7 @@ use crate::world;
 
 pub static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
-/// Everything the thread owns.
+/// The state that the writer thread owns.
 pub struct Writer {
     pub shared: Arc<Shared>,
     pub files: Arc<dyn Files>,
@@ -48,7 +49,7 @@ pub struct Writer {
     slow: Slow,
 }
 
-/// Put together what recovery left: the shared half and the thread's half.
+/// Splits the recovered log into the shared state and the writer thread's state.
 pub fn prepare(found: recovery::Opened) -> (Arc<Shared>, Writer) {
     let recovery::Opened { files, dir, options, high_water, spares, segment, end, stamp, first, tail, index } =
         found;
@@ -80,7 +81,7 @@ enum Step {
 }
 
 impl Writer {
-    /// Work until the log is closed or fails.
+    /// Runs until the log is closed or fails.
     pub async fn run(mut self) {
         let on_panic = FailOnPanic(self.shared.clone());
         let mut batch = Batch::default();
@@ -127,7 +128,7 @@ impl Writer {
         }
     }
 
-    /// Wait for something to do.
+    /// Waits for the next batch, tick or close request.
     async fn next(&self, batch: &mut Batch) -> Step {
         let mut ticked = false;
         loop {
@@ -152,8 +153,8 @@ impl Writer {
         }
     }
 
-    /// Seal the records one after the other, write them, begin new segments as needed, and sync. A record larger than
-    /// a segment gets one to itself, which grows as far as it must.
+    /// Seals and writes the records, starts new segments as needed, and syncs. A record that is larger than a segment
+    /// gets its own segment, which grows to fit it.
     async fn write_batch(&mut self, batch: &mut Batch) -> io::Result<()> {
         if let Some(last) = batch.truncated {
             while let Err(e) = self.high_water.lower(last) {
@@ -188,7 +189,7 @@ impl Writer {
         if batch.sync { self.sync().await } else { Ok(()) }
     }
 
-    /// Write at the end of the segment, and zeros ahead of it if it has never been written there. Waits while the
+    /// Writes at the end of the segment, followed by zeros if the space ahead has never been written. Waits while the
     /// disk is full.
     async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         if bytes.is_empty() {
@@ -231,14 +232,14 @@ impl Writer {
         if let Some(others) = self.slow.is_due(began, took) {
             tracing::warn!(
                 seconds = took.as_secs_f64(), others, dir = %self.dir.display(),
-                "an fsync of the log was slow, and writes wait for it: give the data a disk of its own"
+                "an fsync of the log was slow, which delays writes: put the data directory on a dedicated disk"
             );
         }
         self.synced = self.end.offset;
         Ok(())
     }
 
-    /// Go on in a new segment. Everything in the old one is durable.
+    /// Switches to a new segment. Everything in the old one must be durable.
     async fn rotate(&mut self) -> io::Result<()> {
         self.place()?;
         let spare = loop {
@@ -276,7 +277,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Tell the index where the records went.
+    /// Adds the offsets of the written records to the index.
     fn place(&mut self) -> io::Result<()> {
         let mut state = self.shared.lock();
         for (change, offset, end) in self.placed.drain(..) {
@@ -293,8 +294,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Set purged segments aside for use again, oldest first, each step durable before the next, so that a crash
-    /// never leaves a gap in the numbers. The purge itself is durable by now.
+    /// Turns purged segments into spares or deletes them, oldest first. Each step is durable before the next, so that
+    /// a crash never leaves a gap in the segment numbers. The purge record is already durable.
     fn recycle(&mut self) -> io::Result<()> {
         let Some(purged) = self.stamp.purged else { return Ok(()) };
         loop {
@@ -303,8 +304,8 @@ impl Writer {
             let spare = spare_path(&self.dir, segment.number);
             let path = segment.path.clone();
             let room = self.spares.len() < self.spares_max() && self.spares.iter().all(|s| s.path != spare);
-            // A reader may still be in it, and a file of another size (an earlier setting) is of no use, nor one that
-            // needs new room for what is written over.
+            // Do not reuse a file that a reader still holds, that has another size (from an earlier setting), or that
+            // is copy-on-write.
             let ours = Arc::try_unwrap(segment).ok().filter(|_| room);
             let length = u64::from(self.options.segment_bytes);
             let step = match ours {
@@ -317,7 +318,8 @@ impl Writer {
                 }
                 _ => self.files.remove(&path),
             };
-            step.and_then(|()| self.files.sync_dir(&self.dir)).map_err(|e| self.failure("set aside", &e))?;
+            step.and_then(|()| self.files.sync_dir(&self.dir))
+                .map_err(|e| self.failure("recycle a segment before", &e))?;
         }
     }
 
@@ -325,7 +327,7 @@ impl Writer {
         Mark { vote: self.stamp.vote, last: self.stamp.last }
     }
 
-    /// Raise the high-water mark if it is time.
+    /// Raises the high-water mark if `now` is set or the interval has passed.
     fn mark(&mut self, now: bool) -> io::Result<()> {
         let mark = self.current_mark();
         if *self.high_water.mark() == mark
@@ -335,7 +337,7 @@ impl Writer {
         }
         self.marked = Instant::now();
         match self.high_water.write(mark) {
-            // It only lags then, and is tried again.
+            // The mark may lag, so retry later.
             Err(e) if files::is_full(&e) => Ok(()),
             other => {
                 other.map_err(|e| io::Error::new(e.kind(), format!("cannot write the high-water file: {e}")))
@@ -348,7 +350,7 @@ impl Writer {
         if self.shared.is_tight() { self.options.spares.min(1) } else { self.options.spares }
     }
 
-    /// Have a spare segment, or say that the disk is full.
+    /// Ensures that there is a spare segment, or reports that the disk is full. Deletes surplus spares.
     fn keep_spare(&mut self) -> io::Result<()> {
         while self.spares.len() > self.spares_max().max(1)
             && let Some(spare) = self.spares.pop()
@@ -363,7 +365,7 @@ impl Writer {
                 self.spares.push(spare);
                 self.tried_spare = None;
                 if self.shared.is_full() {
-                    tracing::info!(dir = %self.dir.display(), "there is room for the log again");
+                    tracing::info!(dir = %self.dir.display(), "there is enough disk space for the log again");
                 }
                 self.shared.set_full(false);
                 Ok(())
@@ -377,7 +379,7 @@ impl Writer {
         }
     }
 
-    /// Nothing more fits anywhere: wait a tick. Everything queued behind waits too. Closing gives up.
+    /// Waits one tick for disk space, which also delays everything that is queued. Fails if the log is closing.
     async fn wait_for_room(&self, e: &io::Error) -> io::Result<()> {
         self.say_full(e);
         if self.shared.lock().closing {
@@ -390,7 +392,7 @@ impl Writer {
 
     fn say_full(&self, e: &io::Error) {
         if !self.shared.is_full() {
-            tracing::warn!(error = %e, dir = %self.dir.display(), "no room for another segment of the log");
+            tracing::warn!(error = %e, dir = %self.dir.display(), "not enough disk space for another log segment");
         }
         self.shared.set_full(true);
     }
@@ -400,18 +402,18 @@ impl Writer {
     }
 }
 
-/// Offsets within a segment fit in 32 bits: records are checked against its size when they are queued.
+/// Converts a size within a segment to `u32`. It fits, because segments are smaller than 4 GiB.
 pub fn length(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("a segment is below 4 GiB")
 }
 
-/// Says so if the thread dies of a bug, instead of leaving everybody waiting.
+/// Fails the log and its waiters if the writer thread panics, so that they do not wait forever.
 struct FailOnPanic(Arc<Shared>);
 
 impl Drop for FailOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let reason = "the writing thread panicked";
+            let reason = "the writer thread panicked";
             self.0.fail(reason);
             for waiter in std::mem::take(&mut self.0.lock().pending.waiters) {
                 waiter.done(Err(queue::stopped(reason)));

@@ -96,7 +96,8 @@ pub fn wall() -> Timestamp {
     Timestamp(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Returns the milliseconds since the machine booted, including suspended time. `None` if the system does not report it.
+/// Returns the milliseconds since the machine booted, including suspended time. `None` if the system does not report
+/// it.
 pub(crate) fn uptime() -> Option<i64> {
     if simulated().is_some() {
         return None;

@@ -1,4 +1,4 @@
-//! A disk for the checkpoint that loses power, loses a write or runs full when it is told to.
+//! A disk for checkpoint tests that loses power, loses a write or fills up on demand.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -16,19 +16,19 @@ use redb::{BackendError, StorageBackend};
 pub(crate) struct Faulty {
     /// Bytes that may still be written.
     pub(crate) room: AtomicU64,
-    /// Operations (writes, changes of length, syncs) until the power goes.
+    /// The number of operations (writes, length changes, syncs) until the power fails.
     pub(crate) power: AtomicU64,
-    /// Syncs until the one that loses a write: it says so, and those after it know nothing of it, as on Linux.
+    /// The number of syncs until one loses a write. As on Linux, only that sync reports an error.
     pub(crate) loses: AtomicU64,
     pub(crate) image: Mutex<Image>,
 }
 
-/// What the disk holds of the file opened last.
+/// The on-disk contents of the most recently opened file.
 #[derive(Debug, Default)]
 pub(crate) struct Image {
-    /// What a sync has made safe.
+    /// The synced contents.
     durable: Vec<u8>,
-    /// Everything since.
+    /// The operations since the last sync.
     unsynced: Vec<Operation>,
 }
 
@@ -39,7 +39,7 @@ enum Operation {
 }
 
 impl Operation {
-    /// As much of it as reached the disk: a write may be torn after any sector.
+    /// Applies the part of the operation that reached the disk. A write may be torn after any sector.
     fn apply(&self, bytes: &mut Vec<u8>, sectors: usize) {
         match self {
             Self::Length(length) => bytes.resize(usize::try_from(*length).unwrap(), 0),
@@ -56,7 +56,7 @@ impl Operation {
 }
 
 impl Image {
-    /// The file after the power has gone: what was synced, and of the rest whatever `random` picks.
+    /// Returns the file after a power failure: the synced contents, and the unsynced changes that `random` picks.
     pub(crate) fn after_power_loss(&self, random: &mut impl FnMut() -> u64) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         for operation in &self.unsynced {

@@ -1,4 +1,4 @@
-//! The simulated disk: as the real one while all is well, and as bad as it promises otherwise.
+//! Tests that the simulated disk behaves like the real one without faults, and fails as documented with them.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -20,7 +20,7 @@ fn disk_with_file() -> (SimDisk, Box<dyn File>) {
     (disk, file)
 }
 
-/// Do what the seed says.
+/// Runs one file system operation, chosen by the seed.
 fn step(files: &dyn Files, root: &Path, seed: u64) -> std::io::Result<()> {
     let mut random = SmallRng::seed_from_u64(seed);
     let [path, other] = [(); 2].map(|()| root.join(["a", "b", "d/c"][random.random_range(0..3)]));
@@ -108,7 +108,7 @@ fn redb_works_on_it_unless_reads_fail() {
     open().unwrap();
 }
 
-/// Real names, with the contents of one simulated file.
+/// Opens every database path as the same simulated file, while directory operations use the real file system.
 #[derive(Debug)]
 struct Inside(SimDisk);
 

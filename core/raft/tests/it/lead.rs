@@ -1,4 +1,5 @@
-//! A leader whose only follower answers what was sent before a read began, and nothing after it.
+//! Tests linearizable reads on a leader whose only follower responds to requests sent before a read began, and to
+//! nothing after that.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,24 +25,24 @@ use tokio::time::{Instant, timeout};
 use crate::network::fixture::{FakeIncoming, Myself, listen};
 use crate::node::{program, put, soon};
 
-/// As a build answers that does not know the question: CBOR of "failed: unknown".
+/// The response of a version that does not know a query: `Failed(Unknown)` in CBOR.
 const NO_IDEA: [u8; 4] = [0x82, 8, 0x81, 3];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mood {
-    /// Answers everything.
+    /// Responds to everything.
     Talks,
-    /// Keeps the next entry of a client, and answers nothing else.
+    /// Holds back the response to the next client entry, and responds to nothing else.
     Listens,
     Keeps,
-    /// Has answered for that entry.
+    /// Has responded to that entry.
     Silent,
 }
 
 /// A follower of an older build that grants every vote.
 struct Follower {
     mood: Arc<watch::Sender<Mood>>,
-    /// What came when it no longer talked.
+    /// The number of requests that arrived after it stopped responding.
     ignored: Arc<AtomicUsize>,
     unanswered: Mutex<Vec<ReplySender>>,
 }
@@ -149,8 +150,8 @@ async fn pair() -> Pair {
     Pair { node, mood, ignored, _kept: (server, data) }
 }
 
-/// openraft takes the late answer for one to the read's round: the entry is committed by it, that is told, and what is
-/// told counts as answered. But a successor may have been elected and have written since.
+/// openraft counts the late response toward the read's round: it commits the entry, and the one-way commit
+/// notification counts as acknowledged. But a successor may have been elected and have written in the meantime.
 #[tokio::test]
 async fn an_answer_to_what_was_sent_before_a_read_does_not_let_it_through() {
     let Pair { node, mood, ignored, .. } = &pair().await;
@@ -174,7 +175,7 @@ async fn an_answer_to_what_was_sent_before_a_read_does_not_let_it_through() {
     node.shutdown().await;
 }
 
-/// A round that nobody answers takes half a second, and a caller may come in the middle of the one before its own.
+/// An unanswered round takes half a second, and a caller may arrive in the middle of the round before its own.
 #[tokio::test]
 async fn reads_and_renewals_do_not_wait_for_a_round_beyond_their_deadline() {
     let Pair { node, mood, .. } = &pair().await;

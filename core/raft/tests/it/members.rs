@@ -1,4 +1,4 @@
-//! What operators do to a cluster: disks lost, members that die in the middle of a change, and that move.
+//! Tests membership operations: lost disks, members that die during a change, and members that change their address.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ async fn write(node: &Node, names: &str) {
     }
 }
 
-/// These have told where they are, and this node knows it.
+/// Waits until `node` has recorded the announced addresses of these members.
 async fn told(node: &Node, ids: &[u64]) {
     let told = || {
         let members = node.members();
@@ -38,7 +38,7 @@ async fn stopped(node: &Node) -> String {
     timeout(Duration::from_mins(1), node.stopped()).await.expect("it stops").to_string()
 }
 
-/// Only the third has what was acknowledged: the second was away, and the first has lost its disk.
+/// Only the third node has the acknowledged writes: the second was down, and the first has lost its disk.
 #[tokio::test]
 async fn who_lost_its_disk_does_not_vote_acknowledged_writes_away() {
     let mut cluster = Cluster::start(3).await;
@@ -54,14 +54,14 @@ async fn who_lost_its_disk_does_not_vote_acknowledged_writes_away() {
     cluster.restart(0).await;
     cluster.restart(1).await;
     let reason = stopped(cluster.node(0)).await;
-    assert!(reason.contains("refused by member 2"), "{reason}");
+    assert!(reason.contains("rejected by member 2"), "{reason}");
     cluster.restart(2).await;
     cluster.node(1).read_barrier(soon()).await.unwrap();
     assert_eq!(value(cluster.node(1), "w29").as_deref(), Some("v"));
     cluster.stop_all().await;
 }
 
-/// A majority that knows nothing of what was acknowledged: nobody who is there can tell. Whoever holds it keeps it.
+/// A majority that lacks the acknowledged writes cannot detect that. The node that has them must keep them.
 #[tokio::test]
 async fn what_was_applied_is_never_cut() {
     let mut cluster = Cluster::start_some(3, 0).await;
@@ -74,11 +74,11 @@ async fn what_was_applied_is_never_cut() {
     cluster.data[0] = TempDir::new().unwrap();
     cluster.restart(0).await;
     cluster.restart(1).await;
-    // More than the first time: with the longer log the other one would lead, and these two would stop.
+    // Write more than before. Otherwise the third node would win with its longer log, and these two would stop.
     write(cluster.node(1), "other").await;
     write(cluster.node(1), "more").await;
     told(cluster.node(0), &[1, 2]).await;
-    // Whoever has met the first before would stop it; here it is in time to be believed.
+    // A node that remembers the first node's acknowledgments would stop it. Remove that record, so that it is accepted.
     std::fs::remove_file(cluster.data[2].path().join("PEERS")).unwrap();
     cluster.restart(2).await;
     let reason = stopped(cluster.node(2)).await;
@@ -92,7 +92,7 @@ async fn what_was_applied_is_never_cut() {
     cluster.stop_all().await;
 }
 
-/// A single node with a second voter that never starts has no majority, for good.
+/// A single node would permanently lose its majority if a second voter were added that never starts.
 #[tokio::test]
 async fn only_who_answers_becomes_a_voter() {
     let mut cluster = Cluster::start(1).await;
@@ -104,7 +104,7 @@ async fn only_who_answers_becomes_a_voter() {
     cluster.stop_all().await;
 }
 
-/// The other one has died so shortly before that nobody has noticed yet.
+/// Another voter has died so recently that no node has noticed yet.
 #[tokio::test]
 async fn a_removal_asks_at_that_moment_who_is_left() {
     let mut cluster = Cluster::start(3).await;
@@ -117,7 +117,7 @@ async fn a_removal_asks_at_that_moment_who_is_left() {
     cluster.stop_all().await;
 }
 
-/// Half a change is a member too many or too few.
+/// An incomplete change would leave one member too many or too few.
 #[tokio::test]
 async fn a_change_ends_though_its_caller_goes_away() {
     let mut cluster = Cluster::start(5).await;
@@ -138,7 +138,7 @@ async fn a_change_ends_though_its_caller_goes_away() {
     cluster.stop_all().await;
 }
 
-/// The others know only where it was.
+/// The other members know only its old address.
 #[tokio::test]
 async fn a_member_that_has_moved_is_found() {
     let mut cluster = Cluster::start(3).await;
@@ -157,7 +157,7 @@ async fn a_member_that_has_moved_is_found() {
     cluster.stop_all().await;
 }
 
-/// Certificates name machines, and a node that is told nothing knows only its numbers.
+/// Certificates contain host names, but a node without an advertised address knows only its IP address.
 #[tokio::test]
 async fn the_name_of_a_machine_stays() {
     let address = addresses(1)[0];
@@ -198,7 +198,7 @@ async fn a_cluster_whose_members_have_all_moved_comes_back() {
     cluster.stop_all().await;
 }
 
-/// Killed before it has written down who it is, it asks once more.
+/// A joining node that is killed before it writes its identity asks to join again.
 #[tokio::test]
 async fn who_joins_gets_one_id_and_votes_by_itself() {
     let mut cluster = Cluster::start(1).await;
@@ -210,12 +210,12 @@ async fn who_joins_gets_one_id_and_votes_by_itself() {
     assert_eq!(cluster.node(0).admit(member.clone(), soon()).await, Ok(id));
     let members = vec![(1, cluster.members[0].clone()), (id, member.clone())];
     let start = Start::Join { id, cluster: cluster.node(0).status().cluster, members, votes: true };
-    // It was killed before it had anything of the log, and starts at another address.
+    // It was killed before it received any entries, and restarts at another address.
     let moved = Member { peer: addresses(1)[0].to_string(), ..member.clone() };
     let joined = Node::start(options(data.path(), &moved, start), program).await.unwrap();
     until("it votes", || cluster.node(0).members().iter().all(|member| member.voter)).await;
     write(&joined, "b").await;
-    // Another directory under its name is not it.
+    // Another data directory with the same name is not the same member.
     let other = TempDir::new().unwrap();
     let key = coracle_raft::key::Key::of(other.path()).unwrap().public();
     let other = Member { key: Some(key), ..member };
@@ -224,7 +224,7 @@ async fn who_joins_gets_one_id_and_votes_by_itself() {
     cluster.stop_all().await;
 }
 
-/// Two of three are gone for good: what the third one has is a cluster again, and the old ones do not know it.
+/// Two of three nodes are permanently lost. The third one's data becomes a new cluster, which is separate from the old.
 #[tokio::test]
 async fn what_one_member_holds_becomes_a_cluster_of_one() {
     let mut cluster = Cluster::start(3).await;
@@ -256,7 +256,7 @@ async fn what_one_member_holds_becomes_a_cluster_of_one() {
     cluster.stop_all().await;
 }
 
-/// It took the list that it was founded with for an attempt to grow, and refused to start.
+/// Regression test: the last initial member mistook its bootstrap list for an attempt to grow, and refused to start.
 #[tokio::test]
 async fn the_last_founder_starts_with_the_list_of_all() {
     let mut cluster = Cluster::start(2).await;

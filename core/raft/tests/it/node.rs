@@ -1,4 +1,4 @@
-//! Whole nodes in one process: real sockets and directories, no recipes, no HTTP.
+//! Tests whole nodes in one process, with real sockets and directories but without recipes or HTTP.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -24,14 +24,14 @@ pub fn soon() -> Instant {
     Instant::now() + Duration::from_mins(1)
 }
 
-/// Addresses nobody listens on at this moment.
+/// Returns addresses that are currently unused.
 pub fn addresses(count: usize) -> Vec<SocketAddr> {
     let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
     listeners.iter().map(|listener| listener.local_addr().unwrap()).collect()
 }
 
-/// Each founder writes the first log entry itself, and knows only its own URL then. It must be the same entry all the same: Raft
-/// never repairs two under one log id.
+/// Each initial member writes the first log entry itself, when it knows only its own client URL. The entry must still
+/// be identical everywhere, because Raft never reconciles different entries with the same log ID.
 #[tokio::test]
 async fn founders_learn_where_each_other_serves_clients() {
     let mut cluster = Cluster::start(3).await;
@@ -59,7 +59,7 @@ pub fn options(data: &Path, member: &Member, start: Start) -> Options {
     Options {
         checkpoint_interval: Duration::from_millis(300),
         segment_bytes: Some(4 << 20),
-        // So little that a member that joins or was away has to be sent a snapshot.
+        // Retain so little log that a member that joins or was down needs a snapshot.
         keep_entries: 10,
         keep_bytes: 1 << 10,
         ..Options::new(data.to_owned(), member.clone(), member.peer.parse().unwrap(), start)
@@ -77,7 +77,7 @@ impl Cluster {
         Self::start_some(count, count).await
     }
 
-    /// The first `running` of them.
+    /// Configures `count` initial members, and starts the first `running` of them.
     pub async fn start_some(count: usize, running: usize) -> Self {
         let members = members(&addresses(count));
         let data = (0..count).map(|_| TempDir::new().unwrap()).collect();
@@ -109,7 +109,7 @@ impl Cluster {
         self.nodes[n].as_ref().unwrap()
     }
 
-    /// The place of the leader, once all running nodes agree on one.
+    /// Returns the index of the leader in this cluster's nodes, once all running nodes agree on one.
     pub async fn leader(&self) -> usize {
         let deadline = soon();
         loop {
@@ -200,7 +200,7 @@ async fn every_node_takes_writes_and_reads_what_any_other_acknowledged() {
     cluster.stop_all().await;
 }
 
-/// The change that the reply named has been made: "nothing happened" would be a lie.
+/// The change that the reply named was applied, so the error must not claim that there was no effect.
 #[tokio::test]
 async fn a_node_that_lags_does_not_say_that_nothing_happened() {
     let mut cluster = Cluster::start(1).await;
@@ -330,7 +330,7 @@ async fn a_wiped_directory_under_an_old_id_is_refused() {
     let victim = (leader + 1) % 3;
     cluster.node(leader).propose(&put("a", "1"), soon()).await.unwrap();
     cluster.node(victim).read_barrier(soon()).await.unwrap();
-    // The leader writes down what it has seen once a second.
+    // The leader saves the acknowledged indexes once a second.
     let written = cluster.node(leader).status().committed;
     let seen = cluster.data[leader].path().join("PEERS");
     let deadline = soon();
@@ -381,7 +381,7 @@ async fn a_panic_while_applying_stops_the_node() {
     node.shutdown().await;
 }
 
-/// A founder that is still to come is of no former version.
+/// An initial member that has not started yet is assumed not to run an older version.
 #[tokio::test]
 async fn a_new_cluster_begins_by_the_newest_rules_before_its_last_member_comes() {
     let mut cluster = Cluster::start_some(3, 2).await;
@@ -394,7 +394,7 @@ async fn a_new_cluster_begins_by_the_newest_rules_before_its_last_member_comes()
     cluster.stop_all().await;
 }
 
-/// Each node replays its log at each start: an entry that panics was the end of the cluster.
+/// Every node replays its log at startup, so an entry that panics used to make the cluster unrecoverable.
 #[tokio::test]
 async fn an_entry_that_panics_is_refused_if_asked_for_and_all_else_is_there() {
     let mut cluster = Cluster::start(3).await;

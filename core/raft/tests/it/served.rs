@@ -1,4 +1,4 @@
-//! A member that takes its time for a snapshot, while much is written.
+//! Tests log retention for a member that is slow to install a snapshot while clients keep writing.
 
 use std::io;
 use std::sync::Arc;
@@ -21,15 +21,15 @@ use tokio::sync::{mpsc, watch};
 use crate::network::fixture::{FakeIncoming, Myself, listen};
 use crate::node::{options, program, put, soon};
 
-/// What reaches the member.
+/// The kinds of data that the member receives.
 #[derive(Debug, PartialEq, Eq)]
 enum Came {
     Snapshot,
-    /// Entries that follow what it has.
+    /// Entries that follow its last one.
     Entries,
 }
 
-/// A learner that has nothing but what snapshots bring.
+/// A fake learner that starts empty, so it needs a snapshot before it accepts entries.
 struct Learner {
     /// Index of its last entry.
     has: Arc<AtomicU64>,
@@ -102,7 +102,7 @@ impl Service for Learner {
     fn forward(&self, _: NodeId, _: Bytes, _: ReplySender) {}
 }
 
-/// Until the leader has purged its log after so many further checkpoints, if it does.
+/// Writes until the leader has made this many more checkpoints, each of which may purge the log.
 async fn write(node: &Node, checkpoints: u64) {
     let written = || node.figures().checkpoint.written.load(Ordering::Relaxed);
     let before = written();
@@ -111,7 +111,7 @@ async fn write(node: &Node, checkpoints: u64) {
     }
 }
 
-/// The log used to be purged past the snapshot while that was on its way: the next one followed, and so on.
+/// Regression test: the log was purged past a snapshot in transit, so the member needed one snapshot after another.
 #[tokio::test]
 async fn the_log_is_kept_for_whoever_is_sent_a_snapshot() {
     let (ours, theirs) = (listen().await, listen().await);
@@ -138,7 +138,7 @@ async fn the_log_is_kept_for_whoever_is_sent_a_snapshot() {
     waker.send_replace(true);
     assert_eq!(came.recv().await, Some(Came::Entries));
 
-    // It has caught up, and the log goes on its way.
+    // The member has caught up, so purging resumes.
     let purged = node.status().purged;
     while node.status().purged <= purged {
         write(&node, 1).await;

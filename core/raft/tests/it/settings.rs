@@ -1,4 +1,4 @@
-//! Settings of a cluster of one: the quota it is founded with, and the flags of its one voter.
+//! Tests the settings of a single-node cluster: its bootstrap quota, and the flags of its only voter.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::node::{program, soon};
 
-/// The settings in force as soon as the node serves, after a start with these.
+/// Starts the node with these values, and returns the settings in effect when it begins to serve.
 async fn started(data: &TempDir, founding_quota: u64, wishes: Wishes) -> Settings {
     let member = Member::new("n1", "127.0.0.1:0", "");
     let start = Start::Found { members: vec![member.clone()], token: "test".into() };

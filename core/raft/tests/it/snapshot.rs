@@ -1,4 +1,4 @@
-//! Snapshots: round trips, damage of any byte, sharing and cleaning.
+//! Tests snapshots: round trips, corruption of any byte, sharing and cleanup.
 
 use std::convert::Infallible;
 use std::fs;
@@ -40,7 +40,7 @@ impl Node {
         names(&self.dir.path().join("state"))
     }
 
-    /// Take bytes as they would come over the wire.
+    /// Receives bytes as they would arrive from a peer.
     fn receive(&self, bytes: &[u8]) -> Result<SnapshotData, Error> {
         let mut incoming = self.spool.receive(bytes.len() as u64)?;
         for piece in bytes.chunks(100_000) {
@@ -90,7 +90,7 @@ fn a_snapshot_carries_every_row_and_the_position_to_another_node() {
     assert_eq!(load(&receiver.checkpoint).unwrap(), rows_of(&rows));
     assert_eq!(receiver.state_files(), ["CURRENT", "state-2.redb"]);
 
-    // The new state goes on like any other, through a restart too.
+    // The installed state accepts further writes, and survives a restart.
     receiver.checkpoint.write(&[put(Table::Keys, "next", b"")], &at(71)).unwrap();
     let Node { checkpoint, dir, .. } = receiver;
     drop(checkpoint);
@@ -260,7 +260,7 @@ fn writes_after_the_snapshot_are_not_in_it() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 10, ..ProptestConfig::default() })]
 
-    /// Any rows, of any sizes around the length of a chunk, arrive as they were.
+    /// Arbitrary rows, with sizes around the chunk size, arrive unchanged.
     #[test]
     fn any_rows_arrive(
         rows in prop::collection::btree_map(

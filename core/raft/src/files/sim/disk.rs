@@ -121,7 +121,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Counts an operation. If the machine crashes during it, it takes partial effect and fails at its [end](Self::end).
+    /// Counts an operation. If the machine crashes during it, it takes partial effect and fails at its
+    /// [end](Self::end).
     pub(super) fn begin(&mut self, operation: Operation) -> io::Result<()> {
         if self.crash_at == Some(self.operations) {
             self.crashed = true;

@@ -1,4 +1,4 @@
-//! Crashes and power loss between any two steps: one commit or the other, never a mixture.
+//! Tests that a crash or power failure between any two steps leaves one commit or the other, never a mixture.
 
 use std::convert::Infallible;
 use std::fs;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::faulty::{Disk, Faulty};
 
-/// Each crash point of a replacement, made by hand from the files of its steps.
+/// Reconstructs each crash point of a replacement from the files of its steps.
 #[test]
 fn a_replacement_is_all_or_nothing_at_every_step() {
     let old_dir = TempDir::new().unwrap();
@@ -84,7 +84,7 @@ fn the_first_database_is_created_all_or_nothing() {
     assert_eq!(names(renaming.path()), ["CURRENT", "state-1.redb"]);
 }
 
-/// The power goes at every single operation of two commits, and unsynced writes arrive, get lost or tear.
+/// The power fails at each operation of two commits, and unsynced writes survive, are lost or are torn.
 #[test]
 fn power_loss_at_any_operation_leaves_one_commit_or_the_other() {
     lose_power_everywhere(Options::default(), 1, 10);
@@ -96,7 +96,7 @@ fn power_loss_between_the_parts_of_a_write_leaves_one_commit_or_the_other() {
     lose_power_everywhere(Options { cache_bytes: 64 * 1024, ..Options::default() }, 3, 20);
 }
 
-/// At every `step`th operation, which must be more than `operations_min`.
+/// Fails the power at every `step`th operation. There must be more than `operations_min` operations.
 fn lose_power_everywhere(options: Options, step: u64, operations_min: u64) {
     let first = sample(40);
     let mut second: Vec<_> = (0..25).map(|i| put(Table::Keys, &format!("key/{i:06}"), &[i; 900])).collect();
@@ -146,8 +146,8 @@ fn lose_power_everywhere(options: Options, step: u64, operations_min: u64) {
     assert!(operations > operations_min && outcomes[0] > 0, "{operations} {outcomes:?}");
 }
 
-/// redb forgets the errors of some writes, and Linux tells of a lost page only once: 17 of these 68 were not noticed, and
-/// the log behind a state that could not be read was let go.
+/// redb ignores the errors of some writes, and Linux reports a lost page only once. 17 of these 68 cases once went
+/// unnoticed, and the log was then purged behind an unreadable checkpoint.
 #[test]
 fn a_write_that_was_lost_is_noticed_at_every_sync() {
     // So small that pages leave the cache in the middle of a write, each time with a sync.
@@ -168,7 +168,7 @@ fn a_write_that_was_lost_is_noticed_at_every_sync() {
         let written = checkpoint.write(&second, &at(2)).is_ok();
         let unharmed = disk.loses.load(Ordering::Relaxed) < u64::MAX / 2;
         assert_eq!(written, unharmed, "sync {syncs}");
-        // The power goes, and the memory of the system with it.
+        // The power fails, and the page cache is lost.
         let bytes = disk.image.lock().unwrap().after_power_loss(&mut || 0);
         drop(checkpoint);
         fs::write(dir.path().join("state-1.redb"), bytes).unwrap();
@@ -184,7 +184,7 @@ fn a_write_that_was_lost_is_noticed_at_every_sync() {
     assert!(failed > 20, "{failed}");
 }
 
-/// redb would make parts durable on its own when it is closed between them; whoever opens that must notice.
+/// redb makes parts durable on its own if it is closed between them. Opening such a file must fail.
 #[test]
 fn a_part_of_a_write_is_never_taken_for_the_whole() {
     let dir = TempDir::new().unwrap();

@@ -1,4 +1,4 @@
-//! Damage of any byte, lost files, other formats: refused as such, never served.
+//! Tests that corrupt bytes, missing files and other formats are each reported as such, and never served.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -45,7 +45,7 @@ fn a_lost_pointer_or_file_is_never_taken_for_an_empty_node() {
     }
 }
 
-/// Change one row behind our back, through redb, so that its page checksums hold.
+/// Changes one row directly through redb, so that redb's page checksums stay valid.
 fn tamper(dir: &Path, table: &'static str, key: &[u8], change: impl FnOnce(&mut Vec<u8>)) {
     let redb = redb::Database::open(dir.join("state-1.redb")).unwrap();
     let txn = redb.begin_write().unwrap();
@@ -74,7 +74,7 @@ fn a_row_that_is_not_what_was_written_is_an_error_that_names_it() {
     assert_eq!(names(spool.path()), [""; 0]);
 }
 
-/// Who reads "damaged" throws good data away.
+/// An operator who reads "damaged" would discard good data.
 #[test]
 fn another_format_is_refused_as_such() {
     for found in [FORMAT + 1, FORMAT - 1] {
@@ -106,7 +106,7 @@ fn refused_as(found: u32) {
     }
 }
 
-/// Flip one bit at many places of the database: what loads is what was written, or it does not load.
+/// Flips one bit at many offsets of the database. It must load exactly what was written, or fail to load.
 #[test]
 fn a_damaged_database_is_never_served() {
     let dir = TempDir::new().unwrap();
@@ -165,7 +165,7 @@ fn a_truncated_database_is_refused() {
         fs::write(&file, &good[..length]).unwrap();
         match open(dir.path()).and_then(|(checkpoint, position)| Ok((load(&checkpoint)?, position))) {
             Err(e) => assert!(matches!(e, Error::Damaged { .. }), "{length}: {e}"),
-            // Cut behind the last page in use.
+            // The file was truncated after the last page in use.
             Ok(state) => assert_eq!(state, (rows_of(&sample(100)), at(1)), "{length}"),
         }
     }

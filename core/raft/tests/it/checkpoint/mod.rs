@@ -1,4 +1,4 @@
-//! The state on disk: round trips here, and what others need for theirs; [`crash`], [`damage`], [`room`], [`thread`].
+//! Tests checkpoint round trips, and provides the helpers for [`crash`], [`damage`], [`room`] and [`thread`].
 
 mod crash;
 mod damage;

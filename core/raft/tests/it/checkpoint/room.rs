@@ -1,11 +1,11 @@
-//! How much of the disk the state takes.
+//! Tests how much disk space the checkpoint uses.
 
 use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc;
 
 use super::*;
 
-/// Bytes of the disk that a directory takes.
+/// Returns the disk space that a directory's files occupy, in bytes.
 fn taken(dir: &Path) -> u64 {
     fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().metadata().unwrap().blocks() * 512).sum()
 }
@@ -14,7 +14,7 @@ fn large(count: u8) -> Vec<Row> {
     (0..count).map(|i| put(Table::Keys, &format!("large/{i:03}"), &vec![i; 1 << 20])).collect()
 }
 
-/// 300 MB written and deleted used to stay until the node was stopped in good order.
+/// Regression test: 300 MB that were written and deleted stayed allocated until a clean shutdown.
 #[test]
 fn a_file_that_is_mostly_empty_gets_smaller() {
     let dir = TempDir::new().unwrap();
@@ -26,7 +26,7 @@ fn a_file_that_is_mostly_empty_gets_smaller() {
     let before = taken(dir.path());
     assert!(before > 30 << 20, "{before}");
 
-    // Somebody who reads goes on in the old file.
+    // A concurrent reader continues in the old file.
     let (began, go_on) = (mpsc::channel(), mpsc::channel());
     std::thread::scope(|scope| {
         let checkpoint = &checkpoint;

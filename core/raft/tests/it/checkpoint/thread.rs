@@ -1,4 +1,4 @@
-//! The thread that writes: its order, its end, and a full disk.
+//! Tests the checkpoint thread: the order of writes, shutdown, and a full disk.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::faulty::{Disk, Faulty};
 
-/// Rows as the thread takes them.
+/// Rows in the form that the thread accepts.
 struct Batch(Vec<Row>);
 
 impl AsRef<[Row]> for Batch {
@@ -83,7 +83,7 @@ fn stopping_writes_what_was_submitted() {
     assert_eq!(open(dir.path()).unwrap().1, at(5));
 }
 
-/// Deleting must help: rows that found no room once would find none for ever if they were written as they were.
+/// Deleting keys must help. Rows that failed on a full disk would fail forever if they were retried unchanged.
 #[test]
 fn what_found_no_room_is_written_with_what_was_deleted_since() {
     let dir = TempDir::new().unwrap();
@@ -108,7 +108,7 @@ fn what_found_no_room_is_written_with_what_was_deleted_since() {
     disk.room.store(200_000, Ordering::Relaxed);
     assert!(matches!(submit(sample(2000), 2), Err(Error::Full { .. })));
     assert!(checkpointer.disk_full());
-    // It takes room even to begin.
+    // Even starting a write needs some space.
     disk.room.store(200_000, Ordering::Relaxed);
     let deleted = (10..2000).map(|i| remove(Table::Keys, &format!("key/{i:06}")));
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Requests and their answers, late answers, lost ones.
+//! Tests requests and their responses, including late and lost ones.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -43,7 +43,7 @@ async fn ten_thousand_requests_arrive_in_order_and_one_slow_answer_holds_up_nobo
         assert_eq!(request, n.to_le_bytes().as_slice());
     }
     assert_eq!(slow.await, Err(CallError::Timeout));
-    // The answer that comes too late finds nobody, and the connection goes on.
+    // The late response is discarded, and the connection stays usable.
     pair.node.held.lock().unwrap().pop().unwrap().send(b"late");
     assert_eq!(pair.ask("after").await.unwrap(), "after");
     let traffic = pair.peers.traffic();
@@ -112,20 +112,20 @@ async fn nobody_there_means_no_effect() {
     assert_eq!(peers.reachable(2), Some(false));
 }
 
-/// What waits for a connection was not written, however it ends.
+/// A request that is still waiting for a connection has not been sent, however it fails.
 #[tokio::test]
 async fn a_deadline_before_the_connection_means_no_effect() {
-    // The backlog accepts; nobody says hello.
+    // The listen backlog accepts the connection, but no hello arrives.
     let mute = listen().await;
     let peers = Peers::new(Myself::new(1), Keyring::default());
     peers.learn(2, &member(mute.local_addr().unwrap()));
     let early = peers.ask(2, Instant::now() + Duration::from_millis(100), |out| out.extend(b"early"));
     let late = peers.ask(2, soon(), |out| out.extend(b"late"));
     assert_eq!(unreachable(early.await), "no connection before the deadline");
-    assert_eq!(unreachable(late.await), "no connection in time");
+    assert_eq!(unreachable(late.await), "the connection attempt timed out");
 }
 
-/// An expired request is taken out of the buffer, not sent to have an effect nobody expects any more.
+/// An expired request is removed from the buffer, so that it cannot take effect after its caller was told it had none.
 #[tokio::test]
 async fn what_expired_while_connecting_is_never_sent() {
     let pair = pair().await;
@@ -157,7 +157,7 @@ async fn a_peer_that_dies_within_a_frame_leaves_the_outcome_open_and_is_found_ag
     };
     let (pending, cut) = tokio::join!(pending, cut);
     assert_eq!((pending, cut), (Err(CallError::Lost), Err(CallError::Lost)));
-    // Half a frame is no request.
+    // A partial frame is not handled as a request.
     assert_eq!(pair.node.requests.lock().unwrap().len(), 2);
     wire.set(Mode::Through);
     let found_again = async {
@@ -178,11 +178,11 @@ async fn a_wire_that_swallows_everything_is_noticed_by_its_silence() {
     let pair = pair().await;
     let wire = Wire::to(pair.server.address()).await;
     pair.peers.learn(2, &member(wire.address));
-    // A slow answer is not silence: pings are answered.
+    // A slow response does not close the connection, because pings are answered.
     let slow = pair.peers.ask(2, Instant::now() + Duration::from_millis(2600), |out| out.extend(b"hold"));
     assert_eq!(slow.await, Err(CallError::Timeout));
     wire.set(Mode::Hole);
-    // Not its deadline, which is much later.
+    // The request fails when the connection is found dead, long before its deadline.
     assert_eq!(pair.ask("into the void").await, Err(CallError::Lost));
 }
 
@@ -226,7 +226,7 @@ async fn a_listener_that_closes_leaves_no_connection() {
         pair.server.close();
     };
     assert_eq!(tokio::join!(pending, close).0, Err(CallError::Lost));
-    // An answer to a connection that is gone goes nowhere.
+    // A response on a closed connection is discarded.
     pair.node.held.lock().unwrap().pop().unwrap().send(b"late");
     let address = pair.server.address();
     let gone = async { while tokio::net::TcpStream::connect(address).await.is_ok() {} };

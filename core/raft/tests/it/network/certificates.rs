@@ -1,4 +1,4 @@
-//! The certificates and files that people have.
+//! Tests the kinds of certificates and PEM files that operators have in practice.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,7 @@ use rustls_pki_types::PrivateKeyDer;
 
 use super::tls::{Authority, assert_unreachable, attempt, edge};
 
-/// As `openssl req -x509` makes it, and trusted itself.
+/// Creates a self-signed certificate like `openssl req -x509` does, which is also its own CA.
 fn self_signed(folder: &Authority, name: &str, change: fn(&mut CertificateParams)) -> PeerTls {
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

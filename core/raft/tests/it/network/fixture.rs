@@ -1,4 +1,4 @@
-//! A node that is only as deep as the transport can see, and a wire that can be cut.
+//! Test fixtures: a fake node that implements only what the transport calls, and a TCP proxy that injects faults.
 
 use std::io;
 use std::net::SocketAddr;
@@ -32,16 +32,16 @@ pub fn member(address: SocketAddr) -> Member {
     Member::new("n", address.to_string(), "")
 }
 
-/// How the node judges whoever says hello.
+/// Decides whether the fake node accepts a peer's hello.
 pub type Judge = Box<dyn FnMut(&Hello) -> Result<(), Reject> + Send>;
 
 pub struct Myself {
     pub cluster: u128,
     pub id: NodeId,
     pub last_log: AtomicU64,
-    /// Added to `last_log` after each greeting.
+    /// Added to `last_log` after each hello.
     pub grows: AtomicU64,
-    /// As a build that tells no number, unless the test says so.
+    /// The process ID. It is 0, as in an older version, unless the test sets it.
     pub process: AtomicU64,
     pub judge: Mutex<Judge>,
     pub refused: Mutex<Vec<(NodeId, Reject)>>,
@@ -110,7 +110,7 @@ impl Local for Myself {
 
 type Answer = Box<dyn Fn(u64) -> AppendEntriesResponse<Types> + Send + Sync>;
 
-/// Raft that answers as told. The index of `prev_log_id` names a request.
+/// A fake Raft whose responses the test controls. The index of `prev_log_id` identifies a request.
 pub struct FakeRaft {
     pub appended: Arc<Mutex<Vec<AppendEntriesRequest<Types>>>>,
     /// Appends up to this one are answered.
@@ -206,7 +206,7 @@ impl FakeNode {
         })
     }
 
-    /// Wait until `done`, looking whenever something reaches the node.
+    /// Waits until `done` returns `true`. It is checked whenever something reaches the node.
     pub async fn until(&self, done: impl Fn(&Self) -> bool) {
         let waiting = async {
             loop {
@@ -238,7 +238,7 @@ impl Service for FakeNode {
         Ok(FakeIncoming { bytes: Vec::new(), discarded: Some(self.discarded.clone()) })
     }
 
-    /// `hold…` is answered never, or by the test; `drop…` is dropped; anything else is answered with itself.
+    /// Holds `hold…` requests for the test to answer, drops `drop…` requests, and echoes all others.
     fn forward(&self, _: NodeId, request: Bytes, reply: ReplySender) {
         self.requests.lock().unwrap().push(request.clone());
         if request.starts_with(b"hold") {
@@ -299,7 +299,7 @@ pub async fn listen() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").await.unwrap()
 }
 
-/// Node 2, listening; and node 1's connections to it.
+/// A listening node 2, and node 1's connections to it.
 pub struct Pair {
     pub server: Server,
     pub node: Arc<FakeNode>,
@@ -340,15 +340,15 @@ impl Pair {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Through,
-    /// Cut the connection after so many more bytes.
+    /// Closes the connection after this many more bytes.
     CutAfter(usize),
-    /// Keep everything back until the mode changes.
+    /// Delays everything until the mode changes.
     Hold,
-    /// Swallow everything, both ways.
+    /// Discards everything, in both directions.
     Hole,
 }
 
-/// A TCP connection in the middle of which somebody sits.
+/// A TCP proxy that injects faults between a client and a server.
 pub struct Wire {
     pub address: SocketAddr,
     pub mode: Arc<Mutex<Mode>>,

@@ -1,4 +1,4 @@
-//! Who talks to whom, and who is told what.
+//! Tests the peer handshake: which peers are accepted, and which reasons the rejected ones receive.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,7 +25,7 @@ async fn peers_of_one_cluster_talk() {
     pair.peers.ping(2, false);
     pair.ask("after the pong").await.unwrap();
     assert!(pair.peers.round_trip(2) > Some(Duration::ZERO));
-    // The listener is counted from its side, greetings aside.
+    // The listener has its own counters, which exclude the handshake's frames.
     assert_eq!(pair.server.traffic().connects, 1);
 }
 
@@ -39,7 +39,7 @@ async fn a_foreign_cluster_is_refused_and_told() {
     assert!(pair.node.requests.lock().unwrap().is_empty());
     assert_eq!(pair.peers.reachable(2), Some(false));
 
-    // Builds that can read it hear what the others were told.
+    // Versions that can parse it also receive the other cluster's `--initial-cluster`.
     let stranger = Myself::of_cluster(1, 7);
     stranger.process.store(1, Ordering::SeqCst);
     let pair = pair_of(stranger.clone(), Myself::new(2), None, None).await;
@@ -65,7 +65,7 @@ async fn a_removed_member_is_told_when_it_dials() {
     let pair = pair_of(removed.clone(), judge, None, None).await;
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(Reject::Removed)));
     assert_eq!(removed.refusals(), [(2, Reject::Removed)]);
-    // For a while nothing is dialled in vain.
+    // During the backoff, calls fail without dialing.
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(Reject::Removed)));
     assert_eq!(removed.refusals().len(), 1);
 }
@@ -80,7 +80,7 @@ async fn a_removed_member_is_told_when_it_is_dialled() {
     assert_eq!(removed.refusals(), [(1, Reject::Removed)]);
 }
 
-/// Judges as a node does that has seen index 5 from its peer, and counts how often.
+/// Returns a node that has seen index 5 from its peer, and counts its validations in `judged`.
 fn has_seen_five(id: u64, judged: &Arc<AtomicUsize>) -> Arc<Myself> {
     let judged = judged.clone();
     Myself::judging(id, move |peer| {
@@ -106,7 +106,7 @@ async fn rolled_back_data_is_refused_on_either_side() {
     assert_eq!(judged.load(Ordering::SeqCst), 2);
 }
 
-/// A greeting says how much log there was when it was written. A node that stores entries meanwhile has not lost them.
+/// A hello reports the log as of when it was sent. A node that stores entries afterwards has not lost them.
 #[tokio::test]
 async fn a_greeting_overtaken_by_events_is_asked_for_again() {
     let judged = Arc::default();

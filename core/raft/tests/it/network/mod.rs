@@ -1,4 +1,5 @@
-//! The peer transport over loopback sockets: greetings, requests, Raft's RPCs, snapshots, TLS, and wires that break.
+//! Tests the peer transport over loopback sockets: handshakes, requests, Raft's RPCs, snapshots, TLS and network
+//! faults.
 
 mod calls;
 mod certificates;

@@ -1,4 +1,4 @@
-//! A member that was said to be in several places.
+//! Tests dialing a member that has several known addresses.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use coracle_raft::network::tls::Keyring;
 
 use super::fixture::{Mode, Myself, Wire, listen, member, pair, pair_of, soon};
 
-/// Ask until somebody answers.
+/// Retries a request until it gets a response.
 async fn found(peers: &Peers) {
     let found = async {
         while peers.ask(2, soon(), |out| out.extend(b"there?")).await.is_err() {
@@ -25,7 +25,7 @@ async fn a_member_is_found_where_it_was_said_to_be() {
     peers.told(2, &there);
     assert!(peers.ask(2, soon(), |_| {}).await.is_err(), "who is no member is not looked for");
 
-    // Nobody, somebody who says nothing, and another member.
+    // A closed port, a listener that never responds, and another member.
     let closed = listen().await.local_addr().unwrap();
     let mute = listen().await;
     let other = pair_of(Myself::new(1), Myself::new(3), None, None).await;
@@ -39,7 +39,7 @@ async fn a_member_is_found_where_it_was_said_to_be() {
     assert_eq!(peers.at(2), Some(there));
     assert!(other.node.requests.lock().unwrap().is_empty());
 
-    // A member that had moved was told that it is found where it was, and never said where it is.
+    // Regression test: a moved member was reported as reachable at its old address, so it never announced the new one.
     pair.server.close();
     while peers.ask(2, soon(), |_| {}).await.is_ok() {}
     assert_eq!(peers.at(2), None);
@@ -68,12 +68,12 @@ async fn an_open_connection_stays_until_the_member_is_gone_from_there() {
     wire.set(Mode::Hole);
     found(&pair.peers).await;
     assert!(!elsewhere.node.requests.lock().unwrap().is_empty());
-    // That it lives there is now written down.
+    // The membership now records the new address.
     pair.peers.learn(2, &member(elsewhere.server.address()));
     assert_eq!(pair.ask("and stays").await.unwrap(), "and stays");
 }
 
-/// `localhost` is `::1` as well, where nobody listens.
+/// `localhost` also resolves to `::1`, where nothing listens.
 #[tokio::test]
 async fn all_addresses_of_a_name_are_tried() {
     let pair = pair().await;

@@ -1,4 +1,4 @@
-//! openraft's RPCs over the wire.
+//! Tests openraft's RPCs over real connections.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -85,12 +85,12 @@ async fn appends_are_pipelined_and_answered_in_order() {
     assert_eq!(prevs(&pair), (1..=50).collect::<Vec<_>>());
 }
 
-/// Nothing but what is committed, after `prev`.
+/// Returns an append without entries after `prev`, which carries only the commit index.
 fn commit(prev: u64) -> AppendEntriesRequest<Types> {
     AppendEntriesRequest { entries: Vec::new(), ..request(prev) }
 }
 
-/// An answer would wake up the leader for nothing, once for each commit and follower.
+/// A response would wake the leader needlessly, once per commit and follower.
 #[tokio::test]
 async fn what_is_committed_is_told_and_not_asked() {
     let pair = pair().await;
@@ -196,7 +196,7 @@ async fn a_late_heartbeat_response_counts_once_and_not_for_another_log_position(
         *pair.node.raft.answer.lock().unwrap() = Arc::new(Box::new(move |_| late.clone()));
         let mut client = heartbeat_client(&pair).await;
         let short = || RPCOption::new(Duration::from_millis(40));
-        // Given up by its caller, as openraft does after one heartbeat interval.
+        // The caller abandons it, as openraft does after one heartbeat interval.
         let first = client.append_entries(commit(1), RPCOption::new(Duration::from_secs(30)));
         tokio::select! {
             response = first => panic!("nothing was released: {response:?}"),
@@ -263,7 +263,7 @@ async fn a_node_without_raft_is_unreachable() {
     pair.server.close();
     let response = loop {
         match client.vote(VoteRequest::new(Vote::new(5, 1), None), option()).await {
-            // The connection of before has not been noticed to be gone.
+            // The client has not yet noticed that the previous connection is closed.
             Err(RPCError::Network(_)) => {}
             response => break response,
         }

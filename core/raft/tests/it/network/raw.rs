@@ -1,4 +1,4 @@
-//! What may arrive on the port besides peers.
+//! Tests the peer port with raw bytes, including traffic that does not come from a peer.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use super::fixture::{CLUSTER, pair};
 
-/// Written out by hand: these bytes must never change.
+/// Encodes a hello byte by byte, because this format must never change.
 fn hello(version: u16) -> Vec<u8> {
     let mut body = b"coraclep".to_vec();
     body.extend(version.to_le_bytes());
@@ -33,7 +33,7 @@ fn frame(kind: u8, id: u64, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Everything the server says until it closes.
+/// Sends `bytes`, and returns everything that the server sends until it closes the connection.
 async fn conversation(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
     // It may close before it has read everything.
@@ -108,7 +108,7 @@ async fn oversize_and_malformed_frames_close_only_their_connection() {
     for bytes in [&b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"[..], b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"]
     {
         let said = String::from_utf8(conversation(pair.server.address(), bytes).await).unwrap();
-        assert!(said.starts_with("HTTP/1.1 400") && said.contains("port for peers"), "{said}");
+        assert!(said.starts_with("HTTP/1.1 400") && said.contains("peer port"), "{said}");
     }
     assert_eq!(pair.ask("after").await.unwrap(), "after");
     assert_eq!(*pair.node.requests.lock().unwrap(), ["before", "after"]);
@@ -125,7 +125,7 @@ async fn random_bytes_harm_nobody() {
             let body: Vec<u8> = (0..random.random_range(0..200)).map(|_| random.random()).collect();
             bytes.extend(frame(kind, random.random(), &body));
         }
-        // A length of at most one byte, so that nobody waits for the rest of a frame for long.
+        // Keep the length below 256, so that the server does not wait long for the rest of a frame.
         bytes.extend([random.random(), 0, 0, 0]);
         bytes.extend((0..random.random_range(300..1000)).map(|_| random.random::<u8>()));
         conversation(pair.server.address(), &bytes).await;

@@ -1,4 +1,4 @@
-//! Revocation lists: whom they name, and which are taken.
+//! Tests certificate revocation lists: which certificates they revoke, and which lists are accepted.
 
 use std::fs;
 

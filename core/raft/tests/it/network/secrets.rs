@@ -1,4 +1,4 @@
-//! Who is let in by a shared secret, and which ways of proof meet.
+//! Tests authentication by peer secret, and which combinations of authentication methods can connect.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ async fn closed() -> (Pair, String) {
     (pair(keyring(None, &[&secret], false), keyring(None, &[&secret], false)).await, secret)
 }
 
-/// Passes one connection on, and keeps what the dialler has sent.
+/// Proxies one connection, and records what the client sends.
 async fn recorder(server: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
     let (listener, sent) = (listen().await, Arc::new(Mutex::new(Vec::new())));
     let (address, kept) = (listener.local_addr().unwrap(), sent.clone());
@@ -58,7 +58,7 @@ async fn recorder(server: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
     (address, sent)
 }
 
-/// What a dialler sends up to its first answer.
+/// Returns what a client sends until it gets its first response.
 async fn recorded(pair: &Pair) -> Vec<u8> {
     let (address, sent) = recorder(pair.server.address()).await;
     pair.peers.learn(2, &member(address));
@@ -66,7 +66,7 @@ async fn recorded(pair: &Pair) -> Vec<u8> {
     sent.lock().unwrap().clone()
 }
 
-/// Until the other side hangs up.
+/// Sends `bytes`, and waits until the other side closes the connection.
 async fn send(tcp: &mut TcpStream, bytes: &[u8]) {
     let _ = tcp.write_all(bytes).await;
     let _ = tokio::time::timeout_at(soon(), tcp.read_to_end(&mut Vec::new())).await.expect("it hangs up");
@@ -113,7 +113,7 @@ async fn who_is_refused_hears_why() {
     let tls = ca.certify("node", "127.0.0.1");
     for (dialler, reason) in [
         (keyring(None, &[&b], false), "none of this node's secrets"),
-        (keyring(Some(&tls), &[], false), "takes no certificates"),
+        (keyring(Some(&tls), &[], false), "does not accept certificates"),
         (Keyring::default(), "speaks tls and this one does not"),
     ] {
         let pair = pair(dialler, keyring(None, &[&a], false)).await;
@@ -144,7 +144,7 @@ async fn nobody_speaks_behind_the_proof_of_another() {
     send(proven.get_mut().0, &plain).await;
     assert!(pair.node.requests.lock().unwrap().is_empty());
 
-    // The same bytes within TLS are taken.
+    // The same bytes are accepted inside TLS.
     let tcp = TcpStream::connect(pair.server.address()).await.unwrap();
     let mut proven = connector.connect("a:1", tcp).await.unwrap();
     proven.write_all(&plain).await.unwrap();
@@ -162,7 +162,7 @@ async fn a_node_is_not_taken_in_by_its_own_proof() {
     });
     assert!(matches!(pair.ask("hello").await, Err(CallError::Unreachable(_))));
 
-    // Node 2 dials node 1, and is led to its own port.
+    // Node 2 dials node 1, but the address leads to its own port.
     let own = Peers::new(Myself::new(2), keyring(None, &[&secret], false));
     own.learn(1, &member(pair.server.address()));
     let asked = own.ask(1, soon(), |out| out.push(1)).await;
@@ -190,7 +190,7 @@ async fn its_name_and_its_public_key_prove_nothing() {
         let error = stream.read(&mut [0]).await.unwrap_err();
         assert!(error.to_string().contains("alert"), "{error}");
     }
-    // Nor does a listener get by with the name.
+    // Knowing the secret's ALPN name is not enough for a listener either.
     let mut config = client(&Secret::draw().unwrap());
     config.alpn_protocols = client(&secret).alpn_protocols;
     let tcp = TcpStream::connect(pair.server.address()).await.unwrap();
@@ -234,7 +234,7 @@ fn weak_secrets_are_refused_and_not_repeated() {
     );
 }
 
-/// As `openssl rand -hex 16` makes them: the least that is taken.
+/// Secrets like those from `openssl rand -hex 16`, which are the shortest that are accepted.
 #[test]
 fn random_secrets_are_taken_and_junk_causes_no_panic() {
     let mut random = StdRng::seed_from_u64(1);

@@ -1,4 +1,4 @@
-//! Snapshots between peers.
+//! Tests snapshot transfers between peers.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,7 +22,7 @@ fn meta() -> SnapshotMeta {
     }
 }
 
-/// `bytes` of content, none like its neighbour.
+/// Creates a snapshot of `bytes` bytes in which adjacent bytes differ.
 fn snapshot(
     bytes: usize,
 ) -> openraft::Snapshot<
@@ -57,7 +57,7 @@ async fn a_snapshot_arrives_whole() {
         let content = sent.snapshot.0.clone();
         let answer =
             client(&pair, None).await.full_snapshot(vote, sent, futures::future::pending(), option()).await;
-        // What Raft there says about the vote comes back as it is.
+        // The vote in the peer's response is returned unchanged.
         assert_eq!(answer.unwrap().vote, Vote::new(1, 1));
         let installed = pair.node.raft.installed.lock().unwrap().pop().unwrap();
         assert!(installed == (vote, meta(), content), "{bytes}");

@@ -1,4 +1,4 @@
-//! Who is let in by certificate.
+//! Tests authentication by certificate.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -82,17 +82,17 @@ async fn peers_of_one_authority_talk() {
 async fn both_sides_insist_on_their_authority() {
     let (ours, theirs) = (Authority::new(), Authority::new());
     let good = ours.certify("good", "127.0.0.1");
-    // A stranger that would believe our server, but has no certificate of ours.
+    // A client that trusts our server, but has no certificate from our CA.
     let mut stranger = theirs.certify("stranger", "127.0.0.1");
     stranger.ca = ours.path("ca.pem");
     let refused = attempt(Some(&stranger), Some(&good)).await;
     assert!(matches!(refused, Err(CallError::Unreachable(_) | CallError::Lost)), "{refused:?}");
-    // A server that would believe us, but has no certificate of ours.
+    // A server that trusts our client, but has no certificate from our CA.
     assert_unreachable(
         &attempt(Some(&good), Some(&theirs.certify("other", "127.0.0.1"))).await,
         "certificate",
     );
-    // A certificate of ours, but for another host.
+    // A certificate from our CA, but for another host.
     assert_unreachable(
         &attempt(Some(&good), Some(&ours.certify("elsewhere", "10.1.2.3"))).await,
         "certificate",
@@ -148,7 +148,7 @@ fn client(ca: &Authority, shows: Option<&PeerTls>) -> rustls::ClientConfig {
     config
 }
 
-/// What the edge sees of a client: its common name, or that it was not let in.
+/// Connects to a client port. Returns the client's common name as the server sees it, or the handshake error.
 pub async fn edge(server: &EdgeTls, client: rustls::ClientConfig) -> Result<Option<String>, std::io::Error> {
     let listener = listen().await;
     let address = listener.local_addr().unwrap();

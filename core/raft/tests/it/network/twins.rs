@@ -1,4 +1,4 @@
-//! Processes that greet as one member, one after the other or at once.
+//! Tests several processes that connect as the same member, one after the other or at the same time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -36,7 +36,7 @@ impl Process {
         self.peers.ask(2, soon(), |out| out.extend(text.as_bytes())).await
     }
 
-    /// Ask until there is an answer, or a refusal.
+    /// Retries a request until it gets a response or a rejection.
     async fn insist(&self, text: &'static str) -> Result<Bytes, CallError> {
         let asking = async {
             loop {
@@ -55,7 +55,7 @@ fn twin_of(original: &Process) -> Reject {
     Reject::Twin { at: original.server.address().to_string() }
 }
 
-/// Member 1 where member 2 knows it, and member 2.
+/// Starts members 1 and 2. Member 2 knows the address of member 1.
 async fn two() -> (Process, Process) {
     let (one, two) = (Process::start(1, 10, listen().await), Process::start(2, 20, listen().await));
     one.knows(2, &two);
@@ -86,7 +86,7 @@ async fn who_was_restarted_or_has_moved_is_greeted() {
     let address = one.server.address();
     assert_eq!(one.ask("first").await.unwrap(), "first");
     for number in 11..15 {
-        // A power cut leaves its connections as they are.
+        // A power failure does not close its connections.
         let former = one;
         former.server.close();
         let again = async {

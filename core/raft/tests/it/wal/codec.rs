@@ -1,4 +1,4 @@
-//! The bytes of entries, votes and memberships are what they were.
+//! Tests that the encoding of entries, votes and memberships does not change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +70,7 @@ fn malformed_bytes_are_refused() {
     longer.push(0);
     assert!(codec::entry(&longer.into()).is_err());
     assert!(codec::entry(&Bytes::from_static(&[9; 17])).is_err());
-    // A count far beyond the bytes must not be believed.
+    // A count that far exceeds the available bytes must be rejected.
     let mut count = whole.to_vec();
     count[17..21].copy_from_slice(&u32::MAX.to_le_bytes());
     assert!(codec::entry(&count.into()).is_err());

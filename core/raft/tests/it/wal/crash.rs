@@ -1,7 +1,7 @@
-//! A crash at every operation of a workload, and again during the recovery.
+//! Crashes the log at every operation of a workload, and again during recovery.
 //!
-//! After each crash the log must be one of the states that were asked for, no older than the last one that was
-//! acknowledged, and must stay so through further crashes and writes.
+//! After each crash, the log must be in one of the requested states, no older than the last acknowledged one. That
+//! must still hold after further crashes and writes.
 
 use coracle_raft::files::sim::{Loss, SimDisk};
 use coracle_raft::types::{Entry, LogId, Vote};
@@ -21,7 +21,7 @@ enum Step {
     Committed(LogId),
 }
 
-/// Elections, appends small and large, a conflict, purges, segments used again.
+/// Returns a workload with elections, small and large appends, a conflict, purges and segment reuse.
 fn script() -> Vec<Step> {
     let mut steps = vec![Step::Vote(vote(1)), Step::Append(entries(1, 0..3, 40))];
     let mut next = 3;
@@ -32,7 +32,7 @@ fn script() -> Vec<Step> {
             (0..3).map(|i| entries(term, next + 2 + i * 2..next + 4 + i * 2, 900)).collect(),
         ));
         steps.push(Step::Committed(id(term, next + 1)));
-        // A new leader knows better about the last three.
+        // A new leader overwrites the last three entries.
         steps.push(Step::Truncate(Some(id(term, next + 4))));
         steps.push(Step::Append(vec![entry(term + 1, next + 5, 3000)]));
         steps.push(Step::Append(entries(term + 1, next + 6..next + 9, 1500)));
@@ -40,7 +40,7 @@ fn script() -> Vec<Step> {
         steps.push(Step::Append(vec![entry(term + 1, next + 9, 5000)]));
         next += 10;
     }
-    // A snapshot was installed: everything goes, the log starts beyond.
+    // A snapshot was installed: the whole log is purged, and continues after a gap.
     steps.push(Step::Purge(id(6, next + 20)));
     steps.push(Step::Append(entries(7, next + 21..next + 24, 600)));
     // Larger than a segment.
@@ -50,7 +50,7 @@ fn script() -> Vec<Step> {
     steps
 }
 
-/// What was asked for, state after state, and how much of it is acknowledged.
+/// The sequence of requested states, and how many of them are acknowledged.
 struct History {
     states: Vec<View>,
     acknowledged: usize,
@@ -82,7 +82,7 @@ impl History {
     }
 }
 
-/// Take steps until one fails; whether all succeeded.
+/// Runs steps until one fails. Returns whether all succeeded.
 async fn work(wal: &Wal, steps: &[Step], history: &mut History) -> bool {
     let mut wal = wal.clone();
     for step in steps {
@@ -135,7 +135,7 @@ async fn work(wal: &Wal, steps: &[Step], history: &mut History) -> bool {
     true
 }
 
-/// Open; before that, if `crash` says so, crash at that operation of an attempt.
+/// Reopens the log. If `crash` is set, a first attempt crashes at that operation.
 fn reopen(disk: &SimDisk, options: &Options, crash: Option<u64>, loss: Loss) -> Wal {
     disk.restart(loss);
     if let Some(n) = crash {
@@ -150,7 +150,7 @@ fn reopen(disk: &SimDisk, options: &Options, crash: Option<u64>, loss: Loss) -> 
     open_with(disk, options.clone()).expect("the log opens after a crash").0
 }
 
-/// Do again what the crash interrupted: the truncation, or else an entry that an unfinished batch may have held.
+/// Repeats what the crash interrupted: the truncation, or else an entry that an unfinished batch may have held.
 fn go_on(wal: &Wal, found: View, before: &History) -> History {
     let next = found.last.map_or(0, |last| last.index + 1);
     let term = found.last.map_or(1, |last| last.leader_id.term);

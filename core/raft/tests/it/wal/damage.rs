@@ -1,4 +1,4 @@
-//! Damaged, foreign, rolled-back and incomplete directories are refused, and told apart from a torn tail.
+//! Tests that corrupt, foreign, rolled-back and incomplete logs are rejected, and distinguished from a torn tail.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ fn mark() -> PathBuf {
     dir().join("high-water")
 }
 
-/// A log in one segment: a vote, then six batches of one or two entries. Answers the end of each batch.
+/// Writes a vote and six batches of one or two entries to one segment. Returns the end offset of each batch.
 fn six_batches(disk: &SimDisk) -> Vec<usize> {
     let (wal, _) = open(disk).expect("a new log opens");
     run(async {
@@ -66,7 +66,7 @@ fn every_flipped_byte_is_noticed() {
     let disk = SimDisk::new(1);
     let ends = six_batches(&disk);
     let (end, image) = (ends[5], disk.image());
-    // The whole header and every byte of every record: the mark knows how far the log once went.
+    // Corrupt the header and every byte of every record. The high-water mark records how far the log reached.
     for at in (0..160).chain((160..HEADER).step_by(61)).chain(HEADER..end) {
         let damaged = with_change(&image, &segment(1), |bytes| bytes[at] ^= 0x20);
         let refused = open_error(&damaged);
@@ -92,7 +92,7 @@ fn a_broken_record_with_a_later_batch_behind_it_is_corruption() {
     let disk = SimDisk::new(1);
     let ends = six_batches(&disk);
     let image = disk.image();
-    // Even if the mark knew nothing.
+    // The corruption is detected even with an empty high-water mark.
     for at in HEADER..ends[4] {
         let damaged = with_change(&image, &segment(1), |bytes| bytes[at] ^= 1);
         damaged.set_contents(&mark(), &zero_mark());
@@ -106,7 +106,7 @@ fn a_broken_record_with_a_later_batch_behind_it_is_corruption() {
     }
 }
 
-/// The high-water file of a log that has just been made.
+/// Returns the high-water file of a newly created log.
 fn zero_mark() -> Vec<u8> {
     let disk = SimDisk::new(9);
     // The first write of the mark is the third operation after creation and allocation, its sync the fourth.
@@ -144,7 +144,7 @@ fn a_torn_last_batch_is_cut_off() {
     let ends = six_batches(&disk);
     let image = disk.image();
     let whole = run(view(&open(&copy(&image)).expect("the copy opens").0));
-    // The last batch is entries 10 and 11. Nobody was told about them if the mark does not know them.
+    // The last batch is entries 10 and 11. If the mark does not include them, they count as unacknowledged.
     for at in ends[4]..ends[5] {
         let damaged = with_change(&image, &segment(1), |bytes| bytes[at] ^= 1);
         damaged.set_contents(&mark(), &zero_mark());
@@ -181,7 +181,7 @@ fn leftovers_of_a_torn_batch_never_come_back() {
     assert_eq!(recovered.stamp.last, Some(id(1, 0)), "entries 1 and 2 were not sent again");
 }
 
-/// Four segments and more, with purges, so that files have been used again.
+/// Writes at least four segments. With `purge`, files are also reused.
 fn several_segments(disk: &SimDisk, purge: bool) -> (Wal, Recovered) {
     let (wal, recovered) = open(disk).expect("a new log opens");
     run(async {
@@ -325,7 +325,7 @@ fn stale_records_of_a_recycled_file_are_not_read() {
     let (wal, _) = several_segments(&disk, true);
     assert!(wal.stats().recycled_segments() > 1, "no file was used again");
     drop(wal);
-    // Wherever the log ends, what follows are records of an earlier life of the file.
+    // Wherever the log ends, it is followed by stale records from before the file was recycled.
     for index in 40..60 {
         let (wal, recovered) = open(&disk).unwrap_or_else(|e| panic!("index={index}: {e}"));
         assert_eq!(recovered.stamp.last, Some(id(1, index - 1)));

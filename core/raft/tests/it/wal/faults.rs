@@ -1,4 +1,4 @@
-//! Errors of the disk while the log runs: a failed write or sync stops it, a full disk does not.
+//! Tests disk errors while the log runs: a failed write or sync stops it, but a full disk does not.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ fn eager() -> Options {
     Options { tick: Duration::from_millis(2), ..options() }
 }
 
-/// The only syncs are those of batches.
+/// Returns options with which the high-water file is rarely written, so that only batches are synced.
 fn unmarked() -> Options {
     Options { high_water_interval: Duration::from_hours(1), ..options() }
 }
@@ -82,7 +82,7 @@ fn a_full_disk_is_announced_a_segment_ahead_and_passes() {
             index += 1;
             assert!(index < 20, "the first segment is full and no other can be made");
         }
-        // The spare is in use now: there is room for what must go on.
+        // The spare segment provides space for the writes that must continue.
         for _ in 0..5 {
             append(&wal, vec![entry(1, index, 1000)]).await.expect("durable although the disk is full");
             index += 1;
@@ -145,7 +145,7 @@ fn beyond_the_spare_the_log_waits_and_goes_on() {
     assert_eq!(recovered.entries, 40);
 }
 
-/// On btrfs a full disk stopped the log when it began a segment, and then kept it from opening.
+/// Regression test: on Btrfs, a full disk stopped the log when it began a segment, and then kept it from opening.
 #[test]
 fn room_is_waited_for_where_writing_over_takes_some() {
     let disk = SimDisk::new(1);
@@ -218,7 +218,7 @@ fn entries_can_be_read_before_they_are_durable() {
         let mut durable = Vec::new();
         for index in 0..20 {
             durable.push(queue(&wal, vec![entry(1, index, 10)]).await.expect("queued"));
-            // Batches come and go meanwhile, and with them what memory may forget.
+            // Batches complete in the meantime, and the cache may evict their entries.
             tokio::time::sleep(Duration::from_millis(3)).await;
             let found = wal.clone().try_get_log_entries(..).await.expect("readable");
             assert_eq!(found, entries(1, 0..index + 1, 10));

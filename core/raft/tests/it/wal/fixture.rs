@@ -1,4 +1,4 @@
-//! Small logs on simulated disks.
+//! Test fixtures that create small logs on simulated disks.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,7 +29,7 @@ pub fn options() -> Options {
         tail_bytes: 2 << 10,
         fill_bytes: 2048,
         high_water_interval: Duration::ZERO,
-        // Long enough that nothing is ever written by the clock unless a test wants it.
+        // Long enough that the tick never triggers a write unless a test shortens it.
         tick: Duration::from_hours(1),
         ..Options::new(IDENTITY)
     }
@@ -63,7 +63,7 @@ pub fn entries(term: u64, indexes: std::ops::Range<u64>, size: usize) -> Vec<Ent
     indexes.map(|index| entry(term, index, size)).collect()
 }
 
-/// Queue entries; the answer is awaited for their durability.
+/// Queues entries. The returned receiver resolves when they are durable.
 pub async fn queue(
     wal: &Wal,
     entries: Vec<Entry>,
@@ -77,7 +77,7 @@ pub async fn append(wal: &Wal, entries: Vec<Entry>) -> io::Result<()> {
     queue(wal, entries).await?.await
 }
 
-/// The log as somebody outside sees it.
+/// The state of the log as seen through its public interface.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct View {
     pub vote: Option<Vote>,

@@ -1,4 +1,4 @@
-//! Proof of the write-ahead log.
+//! Tests of the write-ahead log.
 
 mod codec;
 mod crash;

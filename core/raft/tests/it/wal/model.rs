@@ -25,7 +25,7 @@ enum Step {
         awaited: bool,
     },
     Vote,
-    /// Cut off so many entries.
+    /// Truncates this many entries.
     Truncate(u64),
     /// Purge this share of the entries.
     Purge(u64),
@@ -50,7 +50,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The log beside its model.
+/// The real log and its model.
 struct Pair {
     disk: SimDisk,
     options: Options,
@@ -97,7 +97,7 @@ impl Pair {
                 self.wal.save_vote(&vote(self.term)).await?;
             }
             Step::Truncate(back) => {
-                // What is committed is never cut.
+                // Committed entries are never truncated.
                 let last = self.back(back).max(self.committed);
                 self.model.truncate(last);
                 self.term += 1;
@@ -168,7 +168,7 @@ proptest! {
     }
 }
 
-/// What the oracle is told: `raft-log`, an independent implementation.
+/// The type configuration for the oracle, `raft-log`, which is an independent implementation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct OracleTypes;
 

@@ -16,7 +16,7 @@ use super::fixture::{IDENTITY, run};
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, ()>;
 
-/// The least a state machine can be: it remembers how far it has come.
+/// A minimal state machine that only remembers its applied position.
 #[derive(Clone, Default)]
 struct Machine(Arc<Mutex<State>>);
 
