@@ -1,8 +1,8 @@
-//! One request after the other to a new node, for `tests/bench/instructions/run` to count its instructions:
+//! Sends sequential requests to a new node so that `tests/bench/instructions/run` can count its instructions:
 //! `instructions put 1000 valgrind --tool=callgrind target/release/coracle`.
 //!
-//! One connection, one thread beside those of the log and the checkpoints: what is counted is parsing, routing, the log,
-//! applying and answering.
+//! It uses one connection, and one thread apart from the log and checkpoint threads. The count covers parsing, routing,
+//! the log, applying and responding.
 
 #![allow(clippy::disallowed_methods, reason = "it ends with its work")]
 
@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 /// The requests of the n-th operation.
 type Requests = fn(usize) -> Vec<String>;
 
-/// What is asked over and over.
+/// The operations that can be measured, by name.
 const PATHS: &[(&str, Requests)] = &[
     ("get", |n| vec![request("GET", &format!("/v1/kv/{}", key(n)), "")]),
     ("stale get", |n| vec![request("GET", &format!("/v1/kv/{}?consistency=stale", key(n)), "")]),
@@ -80,7 +80,7 @@ fn main() {
     panic!("the node ended before it served");
 }
 
-/// Stopped in good order when dropped: only then are its instructions told.
+/// A node that is stopped gracefully when dropped. Only then is its instruction count reported.
 struct Node(Child);
 
 impl Drop for Node {
@@ -109,13 +109,13 @@ fn work(mut client: Client, requests: Requests, count: usize) {
     }
 }
 
-/// The first text of that name in an answer.
+/// The first string field called `name` in a response.
 fn member(answer: &str, name: &str) -> String {
     let value = answer.split(&format!("\"{name}\":\"")).nth(1).and_then(|rest| rest.split('"').next());
     value.unwrap_or_default().to_owned()
 }
 
-/// A connection that believes everything.
+/// A minimal HTTP connection that trusts the server's responses.
 struct Client(TcpStream, Vec<u8>);
 
 impl Client {

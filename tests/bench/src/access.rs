@@ -1,4 +1,4 @@
-//! How a cluster of Coracle is entered: with a token, by TLS, or plainly. Every connection to a node looks it up here.
+//! Stores how to connect to each Coracle node: with an access token, over TLS, or in plain text.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,17 +16,17 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::http1::{Connection, Request};
 
-/// Of the role that a closed cluster is measured with. Those that allow the work are the last.
+/// The number of rules in the role used when authentication is enabled. The rules that allow the workload come last.
 const RULES: usize = 20;
 
 static BY_HOST: Mutex<BTreeMap<String, Access>> = Mutex::new(BTreeMap::new());
 
-/// What a cluster that is started asks of its callers.
+/// The security configuration of a cluster that the benchmark starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Door {
     Plain,
     Closed,
-    /// For clients and among the nodes.
+    /// TLS for both client and peer connections.
     Tls,
 }
 
@@ -48,13 +48,13 @@ impl Access {
         Ok(Self { authorization: format!("authorization: Bearer {token}\r\n"), tls: None })
     }
 
-    /// From now on, for these nodes.
+    /// Uses these settings for all later connections to `hosts`.
     pub fn use_at(&self, hosts: &[String]) {
         let mut all = BY_HOST.lock().unwrap_or_else(PoisonError::into_inner);
         all.extend(hosts.iter().map(|host| (host.clone(), self.clone())));
     }
 
-    /// Makes certificates in a directory: whom they let in, and the arguments of each node.
+    /// Creates certificates in a directory. Returns the client settings and the arguments for each node.
     pub fn tls(directory: &Path) -> Result<(Self, Vec<String>)> {
         let mut authority = CertificateParams::default();
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -83,7 +83,7 @@ impl Access {
     }
 }
 
-/// Closes the cluster of these nodes, and enters it from now on with a role of [`RULES`] rules.
+/// Enables authentication on the cluster, and from then on connects with a role that has [`RULES`] rules.
 pub async fn close(hosts: &[String]) -> Result<()> {
     let mut allow: Vec<_> = (2..RULES).map(|team| format!("read,write kv/area-{team}/*")).collect();
     allow.extend(["read,write kv/watch/*", "admin */bench*"].map(String::from));
@@ -93,7 +93,7 @@ pub async fn close(hosts: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// A role and a token of this name, in a cluster that is still open.
+/// Creates a role and a token called `name`. Authentication must still be disabled.
 pub async fn add(host: &str, name: &str, role: &Value) -> Result<Access> {
     let token = draw()?;
     make(host, "PUT", &format!("roles/{name}"), role).await?;

@@ -1,4 +1,4 @@
-//! Coracle in the place of etcd: one gRPC client makes the same calls of both, in turn.
+//! Measures Coracle as a replacement for etcd. One gRPC client makes the same calls to both, alternately.
 
 pub mod targets;
 
@@ -30,7 +30,7 @@ pub struct AsEtcd {
         default_value = "put,range,txn,keep-alive,watch,memory,put-cost,get-cost"
     )]
     rows: Vec<Row>,
-    /// How often each side has its turn at each work
+    /// Number of rounds per workload and service
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Length of each measurement
@@ -39,13 +39,13 @@ pub struct AsEtcd {
     /// Load before each measurement, in seconds
     #[arg(long, default_value_t = 1.0)]
     warmup: f64,
-    /// Concurrent clients; the row watch has a watch at each node instead
+    /// Concurrent clients; the watch row uses one watch per node instead
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// HTTP/2 connections to each node, shared by the clients, or `each` for one to each client, as HTTP/1.1 has
+    /// HTTP/2 connections per node, shared by the clients, or `each` for one per client, as with HTTP/1.1
     #[arg(long, default_value = "each")]
     connections: Connections,
-    /// Keys that the row memory writes to new clusters
+    /// Number of keys that the memory row writes to new clusters
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     stored: u32,
     #[command(flatten)]
@@ -96,7 +96,7 @@ pub async fn run(options: AsEtcd) -> Result<()> {
 }
 
 impl AsEtcd {
-    /// Each work once, however many rows look at it.
+    /// Plans each workload once, however many rows use it.
     fn plans(&self) -> Result<Vec<Plan>> {
         let (warmup, window) = (seconds("warmup", self.warmup)?, seconds("seconds", self.seconds)?);
         let plan = Plan { workload: Workload::Put, shape: self.shape(), warmup, window, rate: None };
@@ -123,7 +123,7 @@ impl AsEtcd {
         }
     }
 
-    /// A new cluster with so many keys, written by gRPC and read back.
+    /// Starts a cluster, writes `keys` keys over gRPC and reads them back.
     async fn filled(&self, program: &Program, keys: u32, directory: &Path) -> Result<Cluster> {
         let cluster = program.start(self.programs.nodes, directory).await?;
         let shape = Shape { keys, ..self.shape() };
@@ -137,7 +137,7 @@ impl AsEtcd {
         Ok(cluster)
     }
 
-    /// Of the largest node, after work that is the same however fast it is done.
+    /// The peak memory of the largest node after a fixed amount of work.
     async fn memory(&self, program: &Program, directory: &Path) -> Result<u64> {
         let cluster = self.filled(program, self.stored, directory).await?;
         let peaks = Watched { servers: cluster.pids(), ..Watched::default() }.peak_rss_mib()?;
@@ -190,10 +190,10 @@ impl AsEtcd {
         let Machine { cpu, cores, memory_gib, kernel, filesystem } = &setting.machine;
         let (keys, bytes) = (self.sizes.keys, self.sizes.value_size);
         format!(
-            "Measured {campaign} on {cpu}, {cores} cores shared with the load generator, {memory_gib} GiB, Linux {kernel}, \
-             {filesystem}; commit {commit}; {versions}. {nodes} nodes; {clients} clients, by gRPC with {connections}; \
-             {keys} keys of {bytes} B; {rounds} × {seconds} s, each after {warmup} s of warm-up. \
-             Values are medians; a ratio is the median of those of the rounds, with their smallest and largest."
+            "Measured {campaign}; commit {commit}; {versions}.\n\n\
+             - Machine: {cpu}, {cores} cores shared with the load generator, {memory_gib} GiB, Linux {kernel}, {filesystem}.\n\
+             - Setup: {nodes} nodes, {clients} gRPC clients with {connections}, {keys} keys of {bytes} B.\n\
+             - Method: {rounds} rounds of {seconds} s after {warmup} s of warm-up. Values are medians; ratios are median (min … max)."
         )
     }
 }

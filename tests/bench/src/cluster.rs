@@ -26,7 +26,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether it does this work, and its client here asks for it.
+    /// Whether the service and its benchmark client support the workload.
     pub const fn does(self, workload: Workload, connections: Connections) -> bool {
         match (self, connections) {
             (Self::Coracle, _) => !matches!(workload, Workload::Update),
@@ -42,13 +42,13 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub struct Program {
     pub kind: Kind,
-    /// In the words of the table.
+    /// The name shown in tables.
     pub title: String,
     pub path: PathBuf,
     /// Added to the command line of each node.
     pub arguments: Vec<String>,
     pub door: Door,
-    /// Each is measured in its turn, if the service multiplexes.
+    /// The connection modes to measure in turn, if the service multiplexes.
     pub connections: Vec<Connections>,
 }
 
@@ -76,7 +76,7 @@ impl Program {
         }
     }
 
-    /// What a side of the comparison is called.
+    /// The name of this side of the comparison.
     pub fn side(&self, connections: Connections) -> String {
         match self.kind {
             Kind::Coracle | Kind::ZooKeeper | Kind::Nats => self.title.clone(),
@@ -84,7 +84,7 @@ impl Program {
         }
     }
 
-    /// The first line of what it prints of its version.
+    /// The first line of the program's version output.
     pub fn version(&self) -> Result<String> {
         let output = match self.kind {
             Kind::ZooKeeper => {
@@ -167,7 +167,7 @@ impl Cluster {
         Ok(host)
     }
 
-    /// Removes the member that was admitted last, and stops it.
+    /// Removes and stops the member that joined last.
     pub async fn dismiss_last(&mut self) -> Result<()> {
         let Some(last) = self.nodes.pop() else { return Ok(()) };
         let stopped = Self { kind: self.kind, nodes: vec![last] };
@@ -184,7 +184,7 @@ impl Cluster {
         let member = members["items"].as_array().into_iter().flatten().find(|member| member["name"] == name);
         let id = member.and_then(|member| member["id"].as_str()).context("the new member is not listed")?;
         call("DELETE", &format!("/v1/members/{id}")).await?;
-        // It waits for the process to end, and the load goes on meanwhile on this thread.
+        // Dropping waits for the process to exit, so do it off this thread, where the load is still running.
         tokio::task::spawn_blocking(move || drop(stopped)).await?;
         Ok(())
     }
@@ -196,7 +196,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits for the nodes from this one on.
+    /// Waits until the nodes from index `first` on are serving.
     async fn wait_until_serving(&mut self, first: usize) -> Result<()> {
         let deadline = Instant::now() + START_TIME_MAX;
         let (kind, of) = (self.kind, self.nodes.len());
@@ -220,7 +220,7 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// Asks the nodes to stop, and ends those that do not. Only processes that were started here, by their id.
+    /// Stops the nodes, and kills those that do not exit. Only processes started here are signaled, by PID.
     fn drop(&mut self) {
         for node in &self.nodes {
             if let Some(pid) = i32::try_from(node.process.id()).ok().and_then(Pid::from_raw) {
@@ -332,7 +332,7 @@ fn zookeeper_arguments(
     let file = data.join("zoo.cfg");
     fs::write(&file, settings)?;
     fs::write(data.join("myid"), (number + 1).to_string())?;
-    // What it needs lies beside it.
+    // Its dependencies are in the same directory.
     let jars = jar.parent().context("a jar in no directory")?.join("*");
     command.arg("-Xmx1g").arg("-cp").arg(jars);
     command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(file);

@@ -1,4 +1,4 @@
-//! Clusters on one machine, loaded in turn: A B A B.
+//! Compares clusters on one machine by measuring them alternately: A B A B.
 
 use std::fs::File;
 use std::path::Path;
@@ -13,10 +13,10 @@ use crate::processes::Watched;
 use crate::record::{Machine, Record, Setting, commit, now};
 use crate::workload::{Shape, Workload};
 
-/// Java compiles what it does often: before that, ZooKeeper is several times slower than it gets.
+/// Warm-up time for the JIT compiler. Until then, ZooKeeper is several times slower.
 const JAVA_WARMUP: Duration = Duration::from_secs(15);
 
-/// What a comparison, or a run on clusters of its own, needs to know.
+/// The settings of a comparison, or of a run on clusters that the benchmark starts.
 pub struct Campaign<'a> {
     pub pairs: u32,
     pub threads: bool,
@@ -30,8 +30,7 @@ pub struct Stage {
     pub plans: Vec<Plan>,
 }
 
-/// Stage by stage starts a cluster of each program that has something to do, measures every plan on each in turn, and
-/// stops them.
+/// For each stage, starts a cluster of each applicable program, measures every plan on each in turn, and stops them.
 pub async fn alternate(
     programs: &[Program],
     campaign: &Campaign<'_>,

@@ -29,17 +29,17 @@ pub struct Client {
     value: Vec<u8>,
     lock: String,
     session: String,
-    /// Those of a client that renews very many, in the order in which they are due.
+    /// The sessions of a `renew-many` client, in renewal order.
     sessions: VecDeque<String>,
-    /// It makes what the other clients take.
+    /// Whether this client produces what the other clients consume.
     feeds: bool,
-    /// Of the client's own key, in compare-and-set.
+    /// The revision of the client's own key, for compare-and-set.
     revision: u64,
     queue: &'static str,
-    /// Of the messages received last.
+    /// The receipts of the last messages received.
     receipts: Vec<String>,
     number: usize,
-    /// Writes to what is watched.
+    /// The number of writes to the watched prefix.
     turn: u64,
     stream: Option<Lines>,
     deliveries: Deliveries,
@@ -199,7 +199,8 @@ impl service::Client for Client {
         self.connection.redial().await?;
         match self.workload {
             Workload::Cas => self.revision = self.put(format_args!("")).await?,
-            // Held, waited for, or neither: not known after a lost answer. A refusal is fine, a new failure shows in the next step.
+            // After a lost response the lock's state is unknown. A rejection is fine, and a new failure shows up in the
+            // next step.
             Workload::Lock | Workload::LockContended => drop(self.release().await),
             Workload::Watch => self.follow().await?,
             Workload::WatchRate if !self.feeds => self.follow().await?,
@@ -269,7 +270,7 @@ impl Client {
         post(&mut self.connection, path, b"").await.map(drop)
     }
 
-    /// Open the own stream; it is there once it has said so.
+    /// Opens this client's watch stream and waits for its confirmation.
     async fn follow(&mut self) -> Result<()> {
         self.deliveries = Deliveries::default();
         let path = format_args!("/v1/kv?prefix=watch/&watch=true");
@@ -349,7 +350,7 @@ impl Client {
         post(&mut self.connection, path, body.as_bytes()).await.map(drop)
     }
 
-    /// So many, in as many calls as it takes: others receive from the queue, too.
+    /// Receives `count` messages. This can take several calls, because other clients also receive from the queue.
     async fn receive(&mut self, count: usize) -> Result<()> {
         self.receipts.clear();
         while self.receipts.len() < count {
@@ -363,21 +364,21 @@ impl Client {
         Ok(())
     }
 
-    /// As a worker asks: what it has done is acknowledged by the call that receives the next message.
+    /// Receives the next message and acknowledges the previous one in the same call, as a worker would.
     async fn receive_next(&mut self) -> Result<()> {
         let acks = self.receipts.first().map(|receipt| format!("&acks={receipt}")).unwrap_or_default();
         let path = format_args!("/v1/queues/{}/receive?wait=10s&max=1{acks}", self.queue);
         let body = post(&mut self.connection, path, b"").await?;
         let refused = b"\"ok\":false";
         ensure!(!body.windows(refused.len()).any(|text| text == refused), "an ack was refused");
-        // Items come before what became of the acks.
+        // The items precede the ack results.
         let items = body.windows(8).position(|text| text == b"\"acks\":[").map_or(body, |acks| &body[..acks]);
         let receipt = text_member(items, "receipt").context("nothing was received")?.to_owned();
         self.receipts = vec![receipt];
         Ok(())
     }
 
-    /// What an earlier measurement left in it goes.
+    /// Removes messages left by an earlier measurement.
     async fn empty_queue(&mut self) -> Result<()> {
         let path = format_args!("/v1/queues/{}", self.queue);
         let request = Request { method: "DELETE", path, headers: format_args!(""), body: b"" };
@@ -411,7 +412,7 @@ async fn post<'a>(connection: &'a mut Connection, path: fmt::Arguments<'_>, body
     succeeded(&connection.call(request).await?, "POST", path)
 }
 
-/// 202 is a place in a line, not a success.
+/// Returns the body of a successful response. 202 means waiting and is not a success.
 fn succeeded<'a>(response: &Response<'a>, method: &str, path: fmt::Arguments<'_>) -> Result<&'a [u8]> {
     if matches!(response.status, 200 | 201 | 204) {
         return Ok(response.body);
@@ -422,12 +423,12 @@ fn succeeded<'a>(response: &Response<'a>, method: &str, path: fmt::Arguments<'_>
     Err(anyhow!("{method} {route}: {} {code}", response.status))
 }
 
-/// The first text called `name` in a JSON object, which must be one without escapes.
+/// The first string field called `name` in a JSON object. The string must not contain escapes.
 pub fn text_member<'a>(json: &'a [u8], name: &str) -> Option<&'a str> {
     text_members(json, name).next()
 }
 
-/// All texts called `name`, likewise.
+/// All string fields called `name`, with the same restriction.
 fn text_members<'a>(json: &'a [u8], name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     let quoted = format!("\"{name}\":\"");
     let mut rest = std::str::from_utf8(json).unwrap_or_default();

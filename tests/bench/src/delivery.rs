@@ -1,4 +1,4 @@
-//! What is written at a rate and told to streams: marks in the values, and the order in which a stream has to tell them.
+//! Marks values written at a fixed rate, so that watch streams can be checked for order and latency.
 
 use std::collections::VecDeque;
 use std::sync::LazyLock;
@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tokio::time::Instant;
 
-/// Clients that write, beside those that read the streams: enough that none is late for its turn behind a slow answer.
+/// The number of writing clients, in addition to the watchers. It is high enough that a slow response delays no write.
 pub const WRITERS: usize = 10;
 
-/// Marks tell times since then: writers and streams are in one process.
+/// The origin of the times in marks. Writers and watchers are in the same process.
 static BEGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Begins a value: whose write it is, the how-manieth, and when it was due.
+/// The prefix of a value: the writer, its sequence number, and the scheduled time of the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub writer: usize,
@@ -27,7 +27,7 @@ impl Mark {
         format!("{}:{}:{due}", self.writer, self.turn)
     }
 
-    /// From a value that begins with it and goes on behind a colon.
+    /// Parses the mark at the start of a value. A colon separates it from the rest.
     pub fn parse(value: &str) -> Result<Self> {
         let mut numbers = value.splitn(4, ':').map(str::parse::<u64>);
         let mut number = || numbers.next().context("told something else")?.context("told something else");
@@ -36,13 +36,13 @@ impl Mark {
     }
 }
 
-/// What one stream has told, held against what was written.
+/// The events received on one stream, checked against what was written.
 #[derive(Default)]
 pub struct Deliveries {
     pending: VecDeque<Mark>,
-    /// The newest turn of each writer; 0 before its first.
+    /// The latest sequence number of each writer, or 0 before its first write.
     newest: [u64; WRITERS],
-    /// When what was taken last was due.
+    /// The scheduled time of the last write consumed.
     pub due: Option<Instant>,
 }
 
@@ -53,7 +53,7 @@ impl Deliveries {
         Ok(mark)
     }
 
-    /// The next write that was told; false if none is left. Each writer's must come once and in order.
+    /// Consumes the next event, or returns false if there is none. Each writer's events must arrive once and in order.
     pub fn take(&mut self) -> Result<bool> {
         let Some(mark) = self.pending.pop_front() else { return Ok(false) };
         let newest = self.newest.get_mut(mark.writer).context("told of a writer that is not there")?;

@@ -1,4 +1,4 @@
-//! etcd under load, or Coracle in its place: gRPC, the calls that etcd's own clients make.
+//! The gRPC load client for etcd, or for Coracle's etcd API. It makes the same calls as etcd's own clients.
 
 mod keys;
 mod ledger;
@@ -30,8 +30,8 @@ pub struct Etcd {
     /// Empty if each client makes its own.
     shared: Vec<Channel>,
     shape: Shape,
-    /// Of the messages of this measurement. A queue of its own: keys that were deleted stay in etcd's index until they are
-    /// compacted, and the search for the first message passes all of those before it.
+    /// The key prefix of this measurement's messages. It is unique because deleted keys stay in etcd's index until
+    /// compaction, and the search for the first message would scan them.
     queue: String,
     ledger: Rc<RefCell<Ledger>>,
 }
@@ -47,21 +47,21 @@ pub struct Client {
     value: Vec<u8>,
     lock: String,
     lease: u64,
-    /// Seconds that its leases were asked for.
+    /// The requested ttl of the client's leases, in seconds.
     ttl: u64,
-    /// Those of a client that renews very many, in the order in which they are due.
+    /// The leases of a `renew-many` client, in renewal order.
     leases: VecDeque<u64>,
-    /// It makes what the other clients take.
+    /// Whether this client produces what the other clients consume.
     feeds: bool,
-    /// What the keys of the messages begin with.
+    /// The key prefix of the queue's messages.
     queue: String,
-    /// Of renewals, or of a watch.
+    /// The keep-alive or watch stream.
     stream: Option<Stream>,
     number: usize,
-    /// Writes to what is watched, or updates.
+    /// The number of updates, or of writes to the watched prefix.
     turn: u64,
     deliveries: Deliveries,
-    /// Of the client's own key, or of the event that its watch told last.
+    /// The revision of the client's own key, or of the last watch event.
     revision: u64,
     /// The key that stands for the lock while it is held.
     ownership: Vec<u8>,
@@ -270,10 +270,10 @@ impl Client {
         self.channel.unary(&self.methods.lease_revoke, revoke.as_bytes()).await.map(drop)
     }
 
-    /// Watch the prefix; the watch is there once its making is answered.
+    /// Watches the prefix and waits for the creation response.
     async fn follow(&mut self) -> Result<()> {
         self.deliveries = Deliveries::default();
-        // A watch begins where its node is: one that lags would tell the last writes of the measurement before.
+        // A watch starts at its node's revision, so a lagging node would deliver writes of the previous measurement.
         self.channel.unary(&self.methods.range, Message::default().bytes(1, b"watch/").as_bytes()).await?;
         let create = Message::default().bytes(1, b"watch/").bytes(2, b"watch0");
         let request = Message::default().message(1, &create);
@@ -304,7 +304,8 @@ impl Client {
         Ok(())
     }
 
-    /// An answer of a watch may tell of several writes: its events are in field 11, the key and value of each in field 2.
+    /// Receives a watch event. A response can hold several: the events are in field 11, and each key-value pair is in
+    /// field 2.
     async fn be_told(&mut self) -> Result<()> {
         let stream = self.stream.as_mut().context("no stream")?;
         while !self.deliveries.take()? {
@@ -345,9 +346,9 @@ impl Client {
         self.put().await.map(drop)
     }
 
-    /// As etcd's own recipe: read the first, delete it if nobody else has, else try again. Two things are kinder to etcd
-    /// than its recipe: the first is read by the order of the keys, for which etcd need not sort all of them, and an empty
-    /// queue is asked again at once, not watched (a watch that begins in the past is up to 100 ms late).
+    /// Dequeues as etcd's own recipe does: read the first key, delete it unless another client has, and otherwise
+    /// retry. Two differences favor etcd. The first key is found in key order, which needs no sort. An empty queue is
+    /// polled instead of watched, because a watch that starts in the past is up to 100 ms late.
     async fn take(&mut self) -> Result<()> {
         let (first, end) = (format!("{}/", self.queue), format!("{}0", self.queue));
         let until = Instant::now() + TAKING;

@@ -1,4 +1,5 @@
-//! A flood: one principal sends several times its limit and does not back off. What is left for the others?
+//! Measures the throughput left for other clients while one principal sends several times its rate limit without
+//! backing off.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -19,13 +20,13 @@ use crate::{ProgramOptions, ServiceName, Sizes};
 
 #[derive(Args)]
 pub struct Flood {
-    /// The limit of who floods, in requests a second
+    /// Rate limit of the flooding principal, in requests per second
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     limit: u32,
-    /// What it sends, as a multiple of that
+    /// Its request rate, as a multiple of the limit
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     times: u32,
-    /// Neighbouring pairs of measurements, without the flood and with it
+    /// Number of measurement pairs, each without and with the flood
     #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u16).range(1..))]
     pairs: u16,
     #[command(flatten)]
@@ -35,7 +36,7 @@ pub struct Flood {
 }
 
 const CLIENTS: usize = 64;
-/// Of who floods: enough to keep its pace while some of them wait for the log.
+/// The flooding principal's connections: enough to sustain its rate while some wait for the log.
 const CONNECTIONS: u32 = 16;
 const WARMUP: Duration = Duration::from_millis(500);
 const WINDOW: Duration = Duration::from_secs(2);
@@ -69,7 +70,7 @@ pub async fn run(options: Flood) -> Result<()> {
         let rate = |count: &Cell<u64>| grouped(count.get().to_f64() / began.elapsed().as_secs_f64());
         let (taken, refused) = (rate(&answers.taken), rate(&answers.refused));
         println!(
-            "{}/s alone, {}/s beside {taken}/s taken and {refused}/s refused",
+            "{}/s without the flood, {}/s with it (flood: {taken}/s accepted, {refused}/s rejected)",
             grouped(alone),
             grouped(beside)
         );
@@ -77,7 +78,9 @@ pub async fn run(options: Flood) -> Result<()> {
     }
     shares.sort_by(f64::total_cmp);
     let [least, median, most] = [0, shares.len() / 2, shares.len() - 1].map(|place| shares[place]);
-    println!("the others keep {median:.0} % of their puts ({least:.0} … {most:.0}; must: 80 %)");
+    println!(
+        "other clients keep {median:.0} % of their put throughput ({least:.0} … {most:.0}; target: at least 80 %)"
+    );
     Ok(())
 }
 

@@ -22,7 +22,7 @@ pub struct Client {
     choice: KeyChoice,
     key: String,
     value: Vec<u8>,
-    /// Of the client's own key, in compare-and-set.
+    /// The revision of the client's own key, for compare-and-set.
     revision: String,
 }
 
@@ -128,7 +128,7 @@ impl Client {
         self.note_revision(&answer)
     }
 
-    /// Numbers of 64 bits are texts in its JSON.
+    /// Records the response's revision. The gateway encodes 64-bit numbers as JSON strings.
     fn note_revision(&mut self, answer: &Value) -> Result<()> {
         let revision = answer["header"]["revision"].as_str().context("answer without a revision")?;
         revision.clone_into(&mut self.revision);

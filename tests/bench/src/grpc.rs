@@ -38,7 +38,7 @@ impl Channel {
             .enable_push(false)
             .handshake(stream)
             .await?;
-        // Its end is seen by every call that is on it.
+        // Every call on the connection observes its failure.
         tokio::task::spawn_local(async move { drop(connection.await) });
         Ok(Self { requests, authority: authority.to_owned() })
     }
@@ -102,7 +102,7 @@ impl Stream {
         self.receive().await
     }
 
-    /// The next message, whoever asked for it.
+    /// Receives the next message, whether or not it responds to a request.
     pub async fn receive(&mut self) -> Result<Bytes> {
         loop {
             if let Some(answer) = take_message(&mut self.received)? {

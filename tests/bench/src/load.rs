@@ -1,4 +1,4 @@
-//! The load: clients that repeat one operation, as fast as they are answered or at a fixed rate.
+//! Generates load with clients that repeat one operation, in a closed loop or at a fixed rate.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,11 +22,12 @@ pub struct Plan {
     pub warmup: Duration,
     /// The measurement.
     pub window: Duration,
-    /// Operations per second of all clients together; absent is the closed loop: each client asks again when it is answered.
+    /// Total operations per second. `None` is a closed loop: each client sends its next request when it gets a
+    /// response.
     pub rate: Option<f64>,
 }
 
-/// What came back inside the window.
+/// The results within the measurement window.
 pub struct Tally {
     /// Microseconds from the moment an operation began, or should have begun.
     pub latencies: Histogram<u64>,
@@ -37,7 +38,7 @@ pub struct Tally {
 pub const LATENCY_US_MAX: u64 = 120_000_000;
 /// How long operations under way at the end may take; the wait for a contended lock is the longest.
 const FAREWELL: Duration = Duration::from_secs(10);
-/// How long clients may take to give back what the service keeps for them.
+/// How long clients may take to release their resources.
 const LEAVING: Duration = Duration::from_mins(1);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(10);
 
@@ -48,7 +49,8 @@ struct Scene {
     errors: RefCell<BTreeMap<String, u64>>,
     /// Workers that have not ended.
     workers: Cell<usize>,
-    /// For things that feeders make; a worker that takes one gives its place back. Closed when the workers have ended.
+    /// Limits the backlog that feeders create. A worker returns a permit for each item. Closed when the workers have
+    /// ended.
     room: Semaphore,
     bounded: bool,
 }
@@ -82,7 +84,7 @@ pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut(
 
     let begun = Instant::now();
     let mut loops = JoinSet::new();
-    // With feeders the rate is theirs: who takes, takes what comes.
+    // With feeders, the rate applies to them, and workers consume whatever arrives.
     let paced = if cast.feeders > 0 { cast.feeders } else { cast.workers };
     for (number, client) in clients {
         let rate = plan.rate.filter(|_| number < paced);
@@ -126,7 +128,7 @@ pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut(
     Ok(Tally { latencies, window, errors })
 }
 
-/// Makes everything that a workload finds, with all clients.
+/// Creates the data that a workload needs, using all clients.
 pub async fn prepare<S: Service>(service: &S, found: Found, shape: Shape) -> Result<()> {
     let mut writers = JoinSet::new();
     let stride = u32::try_from(shape.clients)?;
@@ -165,7 +167,7 @@ async fn repeat<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<Scen
     client
 }
 
-/// Makes what the workers take until the last of them has ended: each ends with a step, which needs something to take.
+/// Produces items until the last worker has ended, because each worker's final step needs an item.
 async fn feed<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<Scene>) -> C {
     while let Ok(place) = scene.room.acquire().await {
         place.forget();

@@ -62,20 +62,20 @@ enum Command {
     Run(Run),
     /// Start clusters on this machine and measure them in turn, A B A B
     Compare(Compare),
-    /// Coracle in the place of etcd: the same gRPC calls of both in turn, held against the targets
+    /// Compare Coracle's etcd API with etcd, using the same gRPC calls, and check the performance targets
     AsEtcd(as_etcd::AsEtcd),
-    /// The tail of latency at half the peak, during checkpoints, snapshots, compaction, and with a follower that stands still
+    /// Measure tail latency at half of peak throughput during checkpoints, snapshots, compaction and a paused follower
     Tail(tail::Tail),
-    /// Ten times the peak: what is still done, refused, and kept
+    /// Offer ten times the peak throughput, and measure goodput, rejections and session renewals
     Overload(overload::Overload),
-    /// One principal at ten times its limit: what is left for the others
+    /// Measure other clients' throughput while one principal sends ten times its rate limit
     Flood(flood::Flood),
-    /// Start a cluster of Coracle, keep it under a mixed load at half of its peak, and tell whether its memory is flat
+    /// Run a mixed load at half of peak throughput and report whether memory usage stays flat
     Steady(SteadyRun),
     /// Print records (JSON lines) as a Markdown table
     Table {
         file: PathBuf,
-        /// Put it between the marks `<!-- bench:begin -->` and `<!-- bench:end -->` of this document instead
+        /// Write the table between `<!-- bench:begin -->` and `<!-- bench:end -->` in this file instead
         #[arg(long)]
         into: Option<PathBuf>,
     },
@@ -92,7 +92,7 @@ struct Run {
     /// Coracle is sent the token in `CORACLE_TOKEN`
     #[arg(long = "url")]
     urls: Vec<String>,
-    /// Server processes of the running service, to know their CPU and memory
+    /// PIDs of the running service's servers, to measure their CPU and memory
     #[arg(long = "pid", requires = "urls", value_delimiter = ',')]
     pids: Vec<u32>,
     #[arg(long, value_enum, default_value = "coracle")]
@@ -105,10 +105,10 @@ struct Run {
 
 #[derive(Args)]
 struct Compare {
-    /// Whom Coracle is compared with, one or several at once; `coracle` is another build of it (--other)
+    /// Services to compare Coracle with; `coracle` means another build of it (--other)
     #[arg(value_enum, required = true, value_delimiter = ',')]
     peers: Vec<ServiceName>,
-    /// Neighbouring pairs of measurements for each workload
+    /// Number of alternating rounds per workload
     #[arg(long, default_value_t = 3)]
     pairs: u32,
     /// The other build of Coracle
@@ -124,7 +124,7 @@ struct Compare {
 struct SteadyRun {
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
-    /// Seconds between two looks at the memory
+    /// Seconds between memory samples
     #[arg(long, default_value_t = 3.0)]
     every: f64,
     #[command(flatten)]
@@ -135,7 +135,7 @@ struct SteadyRun {
 
 #[derive(Args)]
 struct LoadOptions {
-    /// What to measure, each with its own number of clients, and of nodes, if given: put@1,put,put@64/1
+    /// Workloads to measure, each as `NAME[@CLIENTS[/NODES]]`, such as put@1,put,put@64/1
     #[arg(
         long,
         alias = "workload",
@@ -144,7 +144,7 @@ struct LoadOptions {
                          watch-rate@100,queue@8,queue-pairs@8,queue-deep@8,queue-batch@8,pick,publish,put@64/1"
     )]
     workloads: Vec<Work>,
-    /// Concurrent clients of workloads that do not say it themselves
+    /// Default number of concurrent clients
     #[arg(long, default_value_t = 64)]
     clients: usize,
     /// Length of each measurement
@@ -153,8 +153,7 @@ struct LoadOptions {
     /// Load before each measurement, in seconds
     #[arg(long, default_value_t = 1.0)]
     warmup: f64,
-    /// Operations per second of all clients together (open loop); without it each client asks again when answered,
-    /// but of watch-rate and renew-many
+    /// Total operations per second (open loop). The default is a closed loop, except for watch-rate and renew-many
     #[arg(long)]
     rate: Option<f64>,
     #[command(flatten)]
@@ -162,8 +161,8 @@ struct LoadOptions {
     /// Sessions of renew-many: each is renewed every 5 s
     #[arg(long, default_value_t = 100_000)]
     sessions: u32,
-    /// HTTP/2 connections to each node of etcd, shared by the clients, or `each` for one to each client, or `gateway`
-    /// for its JSON gateway; of several, each is measured in its turn
+    /// HTTP/2 connections per etcd node, shared by the clients; `each` for one per client; or `gateway` for the JSON
+    /// gateway. Several values are measured in turn
     #[arg(long, value_delimiter = ',', default_value = "2,each")]
     connections: Vec<Connections>,
     /// Also show the CPU time and the sleeps of the servers' threads, per operation
@@ -174,7 +173,7 @@ struct LoadOptions {
     json: Option<PathBuf>,
 }
 
-/// What is written, alike for every service.
+/// The data sizes, which are the same for every service.
 #[derive(Args)]
 struct Sizes {
     #[arg(long, default_value_t = 10_000)]
@@ -186,7 +185,7 @@ struct Sizes {
 
 #[derive(Args)]
 struct ProgramOptions {
-    /// Nodes of a cluster that is started, for work that does not say it itself
+    /// Default number of nodes in a started cluster
     #[arg(long, default_value_t = 3)]
     nodes: usize,
     #[arg(long, default_value = "target/release/coracle")]
@@ -200,7 +199,7 @@ struct ProgramOptions {
     /// NATS's server
     #[arg(long, default_value = "/usr/sbin/nats-server")]
     nats: PathBuf,
-    /// ZooKeeper's jar, with those it needs in the same directory; it runs with the `java` of the path
+    /// ZooKeeper's jar, with its dependencies in the same directory; run with `java` from the PATH
     #[arg(long, default_value = "/usr/share/java/zookeeper.jar")]
     zookeeper: PathBuf,
     /// Where the clusters' data go, in a directory that is removed afterwards
@@ -214,7 +213,7 @@ struct ProgramOptions {
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ServiceName {
     Coracle,
-    /// Coracle, closed: callers have a token whose role has twenty rules
+    /// Coracle with authentication; clients use a token whose role has twenty rules
     Closed,
     /// Coracle with TLS, for clients and among the nodes
     Tls,
@@ -240,7 +239,7 @@ fn run() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let tasks = tokio::task::LocalSet::new();
     tasks.block_on(&runtime, async {
-        // Whoever interrupts gets the same orderly end as everybody: dropping the work stops what it has started.
+        // On a signal, dropping the work stops every process that it started, as on a normal exit.
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         tokio::select! {
@@ -312,7 +311,7 @@ async fn run_clusters(
     println!("\n{}", table::render(&records));
     let errors: u64 = records.iter().map(Record::error_count).sum();
     if errors > 0 {
-        eprintln!("warning: {errors} operations failed; they are in no figure above");
+        eprintln!("warning: {errors} operations failed; they are excluded from the results above");
     }
     options.kept(directory.path());
     Ok(())
@@ -337,7 +336,10 @@ fn seconds(name: &str, value: f64) -> Result<Duration> {
 async fn run_against(run: Run) -> Result<()> {
     let hosts: Vec<String> = run.urls.iter().map(|url| host(url)).collect::<Result<_>>()?;
     let kind = run.service.kind();
-    ensure!(run.service.door() == Door::Plain, "closed and tls are for clusters that are started here");
+    ensure!(
+        run.service.door() == Door::Plain,
+        "--service closed and --service tls cannot be used with --url"
+    );
     if let Ok(token) = std::env::var("CORACLE_TOKEN")
         && kind == Kind::Coracle
         && !token.is_empty()
@@ -366,7 +368,7 @@ async fn run_against(run: Run) -> Result<()> {
 }
 
 impl LoadOptions {
-    /// The work, that of clusters of one size together, in the order in which it was asked for.
+    /// Groups the workloads by cluster size, in the requested order.
     fn stages(&self, nodes: usize) -> Result<Vec<Stage>> {
         let (warmup, window) = (seconds("warmup", self.warmup)?, seconds("seconds", self.seconds)?);
         let mut stages: Vec<Stage> = Vec::new();
@@ -399,7 +401,7 @@ impl LoadOptions {
 impl ProgramOptions {
     /// Where the clusters' data go; removed at the end, unless it is to be kept.
     fn directory(&self) -> Result<TempDir> {
-        ensure!(self.nodes > 0, "a cluster needs a node");
+        ensure!(self.nodes > 0, "--nodes must be at least 1");
         let parent = self.dir.clone().unwrap_or_else(std::env::temp_dir);
         let mut directory = tempfile::Builder::new().prefix("coracle-bench-").tempdir_in(&parent)?;
         directory.disable_cleanup(self.keep);
@@ -485,9 +487,12 @@ fn existing(path: &Path) -> Result<PathBuf> {
 fn host(url: &str) -> Result<String> {
     ensure!(
         !url.starts_with("https://"),
-        "TLS is measured on clusters that are started here: --service tls url={url}"
+        "https URLs are not supported; use --service tls without --url to measure TLS url={url}"
     );
     let host = url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/');
-    ensure!(host.contains(':') && !host.contains('/'), "not a node's URL url={url}");
+    ensure!(
+        host.contains(':') && !host.contains('/'),
+        "invalid node URL; expected http://HOST:PORT url={url}"
+    );
     Ok(host.to_owned())
 }

@@ -1,4 +1,4 @@
-//! One measurement from beginning to end: keys, load, readings at both edges, a record.
+//! Performs one measurement: prepares keys, applies load, reads CPU usage at the start and end, and builds a record.
 
 use std::collections::HashSet;
 use std::fmt::Write as _;
@@ -27,7 +27,7 @@ pub struct Subject {
     pub hosts: Vec<String>,
     pub watched: Watched,
     pub setting: Setting,
-    /// What is there to be found, how many of them, and the size of their values.
+    /// The data that has been prepared: its kind, item count and value size.
     made: HashSet<(Found, u32, usize)>,
 }
 
@@ -42,7 +42,7 @@ impl Subject {
         Self { kind, connections, hosts, watched, setting, made: HashSet::new() }
     }
 
-    /// Whether it does the work of a plan at all.
+    /// Whether the service supports the plan's workload.
     pub fn does(&self, plan: &Plan) -> bool {
         self.kind.does(plan.workload, self.connections)
     }

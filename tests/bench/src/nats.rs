@@ -27,14 +27,14 @@ pub struct Client {
     shape: Shape,
     stream: &'static str,
     value: Vec<u8>,
-    /// It makes what the other clients take.
+    /// Whether this client produces what the other clients consume.
     feeds: bool,
     /// Where to acknowledge the messages received last.
     receipts: Vec<String>,
 }
 
 impl Nats {
-    /// Nodes are `host:port`, of a cluster of so many.
+    /// Creates the service. Nodes are `host:port`, and `of` is the cluster size.
     pub fn new(nodes: &[String], of: usize, shape: Shape) -> Self {
         Self { nodes: nodes.to_vec(), replicas: of.min(3), shape }
     }
@@ -104,7 +104,7 @@ impl service::Client for Client {
 }
 
 impl Client {
-    /// The same again is no mistake.
+    /// Creates the stream. This is idempotent.
     async fn make_stream(&mut self, replicas: usize) -> Result<()> {
         let name = self.stream;
         let (retention, max_bytes) = if name == TOPIC { ("limits", 64 << 20) } else { ("workqueue", -1) };
@@ -120,7 +120,7 @@ impl Client {
         let consumer = json!({ "stream_name": name, "config": config });
         self.ask(&format!("$JS.API.CONSUMER.DURABLE.CREATE.{name}.{CONSUMER}"), &consumer).await?;
         if name == "pairs" {
-            // What an earlier measurement left in it goes.
+            // Remove messages left by an earlier measurement.
             self.ask(&format!("$JS.API.STREAM.PURGE.{name}"), &json!({})).await?;
         }
         Ok(())
@@ -140,7 +140,7 @@ impl Client {
         published(&answer)
     }
 
-    /// As its clients publish many: all at once, each answered for itself.
+    /// Publishes a batch as NATS clients do: all messages at once, each acknowledged separately.
     async fn publish_batch(&mut self) -> Result<()> {
         fill_value(&mut self.value, self.stream, self.shape.value_bytes);
         for _ in 0..BATCH {
@@ -163,7 +163,7 @@ impl Client {
         self.acknowledge().await
     }
 
-    /// As a worker asks: what it has done is acknowledged by the request for the next message.
+    /// Requests the next message and acknowledges the previous one in the same request, as a worker would.
     async fn take_next(&mut self) -> Result<()> {
         let Some(done) = self.receipts.pop() else { return self.pull(1).await };
         self.link.publish(&done, format!("+NXT {}", wanted(1)).as_bytes());
@@ -187,7 +187,7 @@ impl Client {
         Ok(())
     }
 
-    /// Whatever was received last. Each has an answer of its own: a consumer of a work queue takes no acks of all so far.
+    /// Acknowledges the last messages individually, because a work queue consumer does not accept cumulative acks.
     async fn acknowledge(&mut self) -> Result<()> {
         let receipts = std::mem::take(&mut self.receipts);
         for receipt in &receipts {
@@ -251,7 +251,7 @@ impl Link {
         self.receive(subject).await
     }
 
-    /// To be sent with the next flush, and answered to the own inbox.
+    /// Buffers a message for the next flush. Its reply goes to this client's inbox.
     fn publish(&mut self, subject: &str, payload: &[u8]) {
         let head = format!("PUB {subject} inbox.{} {}\r\n", self.number, payload.len());
         self.outgoing.extend_from_slice(head.as_bytes());
@@ -259,7 +259,7 @@ impl Link {
         self.outgoing.extend_from_slice(b"\r\n");
     }
 
-    /// The next message in the own inbox; `subject` is what was asked, to name it in an error.
+    /// Receives the next message in the client's inbox. `subject` names the request in errors.
     async fn receive(&mut self, subject: &str) -> Result<Message> {
         loop {
             let line = self.line().await?;

@@ -1,4 +1,4 @@
-//! What nodes of Coracle tell of themselves while they are under load: when a checkpoint, a compaction … happened.
+//! Polls the metrics of Coracle nodes under load to detect background work, such as checkpoints and compactions.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::http1::{Connection, Request};
 
-/// How often each node is asked; what happened is known to so much.
+/// The polling interval, which is also the resolution of the observed times.
 pub const EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +30,7 @@ pub struct Span {
     pub to: Duration,
 }
 
-/// Asks nodes for their metrics, again and again, until it is told to stop.
+/// Polls the nodes' metrics until it is stopped.
 pub struct Observer {
     spans: Rc<RefCell<Vec<Span>>>,
     ended: Rc<Cell<bool>>,
@@ -42,10 +42,10 @@ impl Happening {
 
     pub const fn title(self) -> &'static str {
         match self {
-            Self::Checkpoint => "a checkpoint is written",
-            Self::Segment => "a file of the log is full",
-            Self::Compaction => "history is compacted",
-            Self::Snapshot => "a member joins by snapshot",
+            Self::Checkpoint => "checkpoint",
+            Self::Segment => "log segment rollover",
+            Self::Compaction => "history compaction",
+            Self::Snapshot => "snapshot to a new member",
         }
     }
 }
@@ -63,7 +63,7 @@ impl Observer {
         Self { spans, ended, tasks }
     }
 
-    /// What was told by somebody else than the nodes.
+    /// Adds a span that was not observed through the metrics.
     pub fn add(&self, span: Span) {
         self.spans.borrow_mut().push(span);
     }
@@ -107,7 +107,7 @@ async fn observe(
     Ok(())
 }
 
-/// The figures of one node that have no labels.
+/// Fetches a node's unlabeled metrics.
 pub async fn metrics(connection: &mut Connection) -> Result<BTreeMap<String, f64>> {
     let request =
         Request { method: "GET", path: format_args!("/metrics"), headers: format_args!(""), body: b"" };

@@ -1,5 +1,5 @@
-//! Overload: several times the peak offered by clients that do not back off, and what becomes of those who renew and
-//! release meanwhile.
+//! Offers several times the peak throughput from clients that do not back off, and measures the effect on session
+//! renewals and lock releases.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -27,16 +27,16 @@ pub struct Overload {
     /// Length of the overload, in seconds
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Puts offered, as a multiple of the peak that is found first
+    /// Offered put rate, as a multiple of the measured peak
     #[arg(long, default_value_t = 10.0)]
     times: f64,
-    /// Connections they are offered on, all nodes together
+    /// Total number of connections for the puts
     #[arg(long, default_value_t = 2000)]
     connections: usize,
     /// Sessions that renew, and release and take a lock, ten times a second, each on a connection of its own
     #[arg(long, default_value_t = 20)]
     sessions: usize,
-    /// Priority of this program while it overloads; the greater the lower (as `nice` has it)
+    /// Nice value of the load generator during the overload
     #[arg(long, default_value_t = 0)]
     nice: i32,
     #[command(flatten)]
@@ -45,20 +45,20 @@ pub struct Overload {
     programs: ProgramOptions,
 }
 
-/// What the peak is looked for with: more gain little, and wait longer.
+/// The client counts used to find the peak. More clients add latency but little throughput.
 const PEAK_CLIENTS: [usize; 2] = [64, 512];
 const WARMUP: Duration = Duration::from_secs(2);
-/// How often it is looked how many puts are due.
+/// How often to check for due puts.
 const TURN: Duration = Duration::from_millis(1);
-/// Between what a session asks for.
+/// The pause between a session's requests.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What came back, of one kind of request.
+/// The responses to one kind of request.
 #[derive(Default)]
 struct Answers {
     /// Time from the request to its answer, by status.
     by_status: BTreeMap<u16, Histogram<u64>>,
-    /// Refusals for now that do not say when to come again.
+    /// The number of temporary rejections without `Retry-After`.
     without_retry_after: u64,
     lost: u64,
 }
@@ -91,7 +91,7 @@ pub async fn run(options: Overload) -> Result<()> {
     let mut highest = 0.0_f64;
     for clients in PEAK_CLIENTS {
         let peak = peak(&hosts, clients, shape).await?;
-        println!("closed loop, C={clients}: {}/s", grouped(peak));
+        println!("closed loop, {clients} clients: {}/s", grouped(peak));
         highest = highest.max(peak);
     }
     println!("peak memory of the nodes so far {:?} MiB", watched.peak_rss_mib()?);
@@ -123,7 +123,7 @@ pub async fn run(options: Overload) -> Result<()> {
     scene.ended.set(true);
     while let Some(task) = tasks.join_next().await {
         task??;
-        // Those who waited for a put to be due do their last.
+        // Wake the idle connections for their last put.
         scene.free.borrow_mut().drain(..).for_each(|turn| turn.notify_one());
     }
     report(&scene, highest, window, [&before, &after], &watched)
@@ -139,8 +139,8 @@ fn report(scene: &Scene, peak: f64, window: Duration, edges: [&Reading; 2], watc
         grouped(sent.to_f64() / seconds)
     );
     let good = puts.good().to_f64() / seconds;
-    println!("goodput {}/s: {:.0} % of the peak (must: 80 %)", grouped(good), 100.0 * good / peak);
-    println!("\n| answers | of them | p50 | p99 | p99.9 | max |\n|---|---|---|---|---|---|");
+    println!("goodput {}/s: {:.0} % of the peak (target: at least 80 %)", grouped(good), 100.0 * good / peak);
+    println!("\n| Response | Count | p50 | p99 | p99.9 | max |\n|---|---|---|---|---|---|");
     for (title, answers) in
         [("put", &*puts), ("renewal", &scene.renewals.borrow()), ("release", &scene.releases.borrow())]
     {
@@ -153,12 +153,12 @@ fn report(scene: &Scene, peak: f64, window: Duration, edges: [&Reading; 2], watc
     }
     match puts.by_status.get(&503) {
         Some(refused) => println!(
-            "\n503 after p99 {:.1} ms (must: 50 ms); {} of {} without Retry-After",
+            "\n503 after p99 {:.1} ms (target: at most 50 ms); {} of {} without Retry-After",
             refused.value_at_quantile(0.99).to_f64() / 1000.0,
             puts.without_retry_after,
             refused.len()
         ),
-        None => println!("\nnothing was refused: more --connections than places are needed"),
+        None => println!("\nno request was rejected: raise --connections above the servers' request limit"),
     }
     let [before, after] = edges;
     let cores =
@@ -173,7 +173,7 @@ fn report(scene: &Scene, peak: f64, window: Duration, edges: [&Reading; 2], watc
     Ok(())
 }
 
-/// Lets free connections put as often as it is due; what finds none is only counted.
+/// Assigns due puts to idle connections. A put that finds no idle connection is only counted.
 async fn offer(rate: f64, scene: Rc<Scene>) -> Result<()> {
     let (began, mut offered) = (Instant::now(), 0.0);
     let mut turn = interval(TURN);
@@ -212,7 +212,7 @@ async fn put_when_due(
     Ok(())
 }
 
-/// A session with a lock: renews, gives the lock back, takes it again if it may.
+/// Runs a session that repeatedly renews, releases its lock, and tries to acquire it again.
 async fn renew_and_release(mut connection: Connection, number: usize, scene: Rc<Scene>) -> Result<()> {
     let answer = connection.call(post(format_args!("/v1/sessions?ttl=60s"))).await?;
     ensure!(answer.status == 201, "POST /v1/sessions answers {}", answer.status);
@@ -239,7 +239,7 @@ const fn post(path: fmt::Arguments<'_>) -> Request<'_> {
     Request { method: "POST", path, headers: format_args!(""), body: b"" }
 }
 
-/// One request; the status of its answer, or none if the connection was lost and is a new one.
+/// Sends one request and returns its status, or `None` if the connection was lost and has been reopened.
 async fn ask(
     connection: &mut Connection,
     request: Request<'_>,

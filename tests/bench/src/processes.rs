@@ -1,4 +1,4 @@
-//! What `/proc` says of the processes under test and of the machine around them.
+//! Reads the CPU and memory usage of the processes under test, and of the machine, from `/proc`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -46,7 +46,7 @@ pub struct ThreadCost {
     pub sleeps: f64,
 }
 
-/// Who is looked at.
+/// The processes to monitor.
 #[derive(Clone, Debug, Default)]
 pub struct Watched {
     pub servers: Vec<u32>,
@@ -102,7 +102,7 @@ impl Watched {
 }
 
 impl MachineTime {
-    /// Share of the time between that nobody used, in percent.
+    /// The idle CPU time since `before`, in percent.
     pub fn idle_since(&self, before: &Self) -> f64 {
         let of = |time: fn(&Self) -> Duration| time(self).saturating_sub(time(before)).as_secs_f64();
         let used = of(|time| time.busy) + of(|time| time.steal);

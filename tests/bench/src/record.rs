@@ -1,4 +1,4 @@
-//! One measurement as one line of JSON: what was run, where, and what came out.
+//! The JSON record of one measurement: what was run, where, and the results.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,21 +18,21 @@ pub struct Record {
     pub date: String,
     pub commit: String,
     pub machine: Machine,
-    /// Which side of a comparison, in the words of the table.
+    /// The service's name, as shown in tables.
     pub service: String,
     pub version: String,
-    /// Runs of the two sides with the same number are neighbours in time.
+    /// The round number. Measurements with the same number ran back to back.
     pub pair: u32,
     pub nodes: usize,
     pub workload: Workload,
     pub clients: usize,
     pub keys: u32,
     pub value_bytes: usize,
-    /// Of renewals of very many.
+    /// The number of sessions in `renew-many`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub sessions: Option<u32>,
     pub connections: usize,
-    /// Operations per second asked for; absent is the closed loop.
+    /// The target rate in operations per second, or `None` for a closed loop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<f64>,
     pub warmup_s: f64,
@@ -46,7 +46,7 @@ pub struct Record {
     pub server_cpu_us: Option<f64>,
     /// Per operation.
     pub generator_cpu_us: f64,
-    /// Of each server process, since it started.
+    /// The peak resident memory of each server process since it started, in MiB.
     pub peak_rss_mib: Vec<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub threads: Vec<ThreadCost>,
@@ -62,7 +62,7 @@ pub struct Latency {
     pub max: u64,
 }
 
-/// What disturbed the measurement, as shares of the whole machine's CPU in percent.
+/// CPU time that disturbed the measurement, in percent of the whole machine.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Noise {
     /// Taken by the hypervisor for others.
@@ -79,11 +79,11 @@ pub struct Machine {
     pub cores: usize,
     pub memory_gib: u64,
     pub kernel: String,
-    /// Of the servers' data; empty if they were not started here.
+    /// The file system of the servers' data. Empty if the benchmark did not start them.
     pub filesystem: String,
 }
 
-/// What is the same for all records of a side.
+/// The metadata shared by all records of one service.
 #[derive(Clone, Debug)]
 pub struct Setting {
     pub campaign: String,

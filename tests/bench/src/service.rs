@@ -9,24 +9,24 @@ use crate::workload::Workload;
 pub trait Service {
     type Client: Client + 'static;
 
-    /// How many connections so many clients use together.
+    /// The total number of connections that `clients` clients use.
     fn connections(&self, clients: usize) -> usize;
 
     /// A client that will repeat its part of the workload ([`Workload::cast`]); clients are spread over the nodes by
     /// their number.
     async fn client(&self, workload: Workload, number: usize) -> Result<Self::Client>;
 
-    /// When all clients have ended: holds what the service has against what they were told.
+    /// Verifies the service's state against the clients' responses, after all clients have ended.
     async fn audit(&self) -> Result<()> {
         Ok(())
     }
 }
 
 pub trait Client {
-    /// Makes one of the things that the workload finds when it begins ([`Workload::finds`]), or writes one of the keys.
+    /// Creates one item of the workload's initial data ([`Workload::initial_data`]), or writes one of the keys.
     async fn prepare(&mut self, number: u32) -> Result<()>;
 
-    /// Does what takes so long that all clients do it at once, before the load begins.
+    /// Performs slow setup, which all clients do concurrently before the load starts.
     async fn settle(&mut self) -> Result<()> {
         Ok(())
     }
@@ -34,7 +34,7 @@ pub trait Client {
     /// Does the operation once and checks its answer. It was due at `due`.
     async fn step(&mut self, due: Instant) -> Result<()>;
 
-    /// When what the last step took was due, if another client made it: its latency counts from then.
+    /// If another client produced what the last step consumed, its scheduled time. Latency is measured from then.
     fn made(&self) -> Option<Instant> {
         None
     }
@@ -42,6 +42,6 @@ pub trait Client {
     /// Makes the client usable again after a failed step.
     async fn recover(&mut self) -> Result<()>;
 
-    /// Gives back what the service keeps for this client.
+    /// Releases the client's resources in the service.
     async fn leave(self) -> Result<()>;
 }

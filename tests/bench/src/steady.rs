@@ -1,4 +1,4 @@
-//! Memory over a long run: a mixed load at half of what the cluster can do, and what its nodes hold meanwhile.
+//! Tracks the nodes' memory during a long mixed load at half of peak throughput.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -14,22 +14,22 @@ use crate::processes::{ToF64, rss_kib};
 use crate::table::{grouped, median};
 use crate::workload::{Shape, Workload};
 
-/// What runs at once, each with so many clients.
+/// The concurrent workloads, each with its number of clients.
 const MIX: [(Workload, usize); 4] =
     [(Workload::Put, 16), (Workload::Lock, 16), (Workload::Queue, 8), (Workload::Session, 16)];
-/// Of what was reached without a rate.
+/// The target rate, as a fraction of the closed-loop peak.
 const SHARE: f64 = 0.5;
 const PEAK: Duration = Duration::from_secs(5);
 const WARMUP: Duration = Duration::from_secs(2);
-/// A node is flat if the last quarter of the run holds at most so much more than the second. The first is left out:
-/// caches, buffers and history fill.
+/// Memory is flat if the last quarter of the run exceeds the second by at most this fraction. The first quarter is
+/// ignored because caches, buffers and history are still filling.
 const FLAT: f64 = 0.05;
 /// Lines of the curve.
 const LINES: usize = 30;
 
 pub struct Steady {
     pub length: Duration,
-    /// Between two looks at the memory.
+    /// The interval between memory samples.
     pub every: Duration,
     pub keys: u32,
     pub value_bytes: usize,
@@ -41,7 +41,7 @@ pub struct Curve {
     pub samples: Vec<(Duration, Vec<u64>)>,
 }
 
-/// What a node held, in MiB.
+/// The change in a node's memory usage, in MiB.
 #[derive(Debug, PartialEq)]
 pub struct Change {
     pub second_quarter: f64,
@@ -50,7 +50,7 @@ pub struct Change {
 }
 
 impl Steady {
-    /// Finds the peak, then keeps the cluster at half of it and looks at its memory; tells both as it goes on.
+    /// Measures the peak, then samples memory under half that load. Prints both as it runs.
     pub async fn measure(&self, cluster: &Cluster) -> Result<String> {
         ensure!(!self.every.is_zero(), "the time between two looks is zero");
         ensure!(self.length >= self.every * 8, "a run needs two looks in each quarter");
@@ -108,7 +108,7 @@ impl Steady {
 }
 
 impl Curve {
-    /// A row for each of a few dozen looks, then how the memory of each node changed.
+    /// Formats a few dozen samples, followed by the change in each node's memory.
     pub fn report(&self) -> Result<String> {
         let mut text = String::from("resident memory of each node, in MiB:\n");
         let step = self.samples.len().div_ceil(LINES).max(1);
@@ -132,7 +132,7 @@ impl Curve {
         Ok(text)
     }
 
-    /// Node by node: the medians of the second and of the last quarter of the looks.
+    /// For each node, the median memory in the second and in the last quarter of the samples.
     pub fn changes(&self) -> Result<Vec<Change>> {
         let count = self.samples.len();
         let quarter = count / 4;

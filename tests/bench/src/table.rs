@@ -1,4 +1,4 @@
-//! Records as Markdown, for people and for docs/reference/performance.md.
+//! Renders records as Markdown, for the terminal and for docs/reference/performance.md.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ struct Row {
 const BEGIN: &str = "<!-- bench:begin -->";
 const END: &str = "<!-- bench:end -->";
 
-/// The document with `report` in the place of what stood between its two marks.
+/// Returns the document with `report` in place of the text between its two markers.
 pub fn replace_in(document: &str, report: &str) -> Result<String> {
     let (before, rest) = document.split_once(BEGIN).with_context(|| format!("no line {BEGIN}"))?;
     let (_, after) = rest.split_once(END).with_context(|| format!("no line {END} after {BEGIN}"))?;
@@ -39,7 +39,7 @@ pub fn parse(lines: &str) -> Result<Vec<Record>> {
         .collect()
 }
 
-/// The whole report. Of each row only the newest campaign counts.
+/// Renders the report. Each row uses only its latest campaign.
 pub fn render(records: &[Record]) -> String {
     let mut rows: BTreeMap<Row, Vec<&Record>> = BTreeMap::new();
     for record in records {
@@ -54,25 +54,25 @@ pub fn render(records: &[Record]) -> String {
     let services = services(&used);
 
     let mut text = heading(&used, first);
-    text.push_str("| work |");
+    text.push_str("| Workload |");
     for service in &services {
-        write!(text, " {service} |").expect("a string takes any text");
+        write!(text, " {service} |").expect("writing to a String cannot fail");
     }
     let (ours, others) = services.split_first().expect("a record has a service");
     for theirs in others {
-        write!(text, " {ours} ÷ {theirs} |").expect("a string takes any text");
+        write!(text, " {ours} ÷ {theirs} |").expect("writing to a String cannot fail");
     }
     let columns = 2 * services.len();
-    writeln!(text, "\n|{}", "---|".repeat(columns)).expect("a string takes any text");
+    writeln!(text, "\n|{}", "---|".repeat(columns)).expect("writing to a String cannot fail");
     for (row, records) in &rows {
-        write!(text, "| {} |", row.title(&rows)).expect("a string takes any text");
+        write!(text, "| {} |", row.title(&rows)).expect("writing to a String cannot fail");
         for service in &services {
             let side: Vec<&Record> =
                 records.iter().copied().filter(|record| record.service == *service).collect();
-            write!(text, " {} |", cell(&side)).expect("a string takes any text");
+            write!(text, " {} |", cell(&side)).expect("writing to a String cannot fail");
         }
         for theirs in others {
-            // At a rate both do the same number; what differs is how late.
+            // At a fixed rate the throughput is equal, so compare latency.
             let (label, main) = match row.rate {
                 Some(_) => {
                     ("p99 ", ratios(records, theirs, ours, |record| Some(record.latency_us.p99.to_f64())))
@@ -80,7 +80,7 @@ pub fn render(records: &[Record]) -> String {
                 None => ("", ratios(records, ours, theirs, |record| Some(record.per_second))),
             };
             let cpu = ratios(records, theirs, ours, |record| record.server_cpu_us);
-            write!(text, " {} |", ratio_cell(label, &main, &cpu)).expect("a string takes any text");
+            write!(text, " {} |", ratio_cell(label, &main, &cpu)).expect("writing to a String cannot fail");
         }
         text.push('\n');
     }
@@ -116,13 +116,14 @@ fn heading(records: &[&Record], first: &Record) -> String {
         format!("{:.0} % ({:.0} … {:.0})", median(&values), smallest(&values), largest(&values))
     };
     format!(
-        "Measured {dates} on {cpu}, {cores} cores shared with the load generator, {memory} GiB, Linux {kernel}, {filesystem}; commit {commits}; {versions}. \
-         Closed loop unless a rate is given, {windows} s each after {warmups} s of warm-up, {pairs} neighbouring pairs. \
-         Three nodes unless a row says otherwise. \
-         A cell: operations per second, p50 / p99 latency, CPU per operation of all servers + of the load generator; medians; – is what a service does not do. \
-         The ratio: median of the pairs' ratios of operations per second, at a given rate of p99 latency (theirs ÷ ours), their smallest and largest; then the ratio of server CPU per operation. \
-         Peak resident memory of a node: {memory_used}. \
-         Noise, as a share of the machine: taken by the hypervisor {steal}, by other programs {foreign}.\n\n",
+        "Measured {dates}; commit {commits}; {versions}.\n\n\
+         - Machine: {cpu}, {cores} cores shared with the load generator, {memory} GiB, Linux {kernel}, {filesystem}.\n\
+         - Method: {pairs} rounds of {windows} s after {warmups} s of warm-up. Closed loop and 3 nodes unless a row says otherwise.\n\
+         - Cells (medians): throughput, p50 / p99 latency, server + load generator CPU per operation. – means not supported.\n\
+         - Ratios: median (min … max) for throughput, or for p99 latency at a target rate, then server CPU. Latency and CPU \
+         ratios are inverted, so above 1 always favors the first service.\n\
+         - Peak memory per node: {memory_used}.\n\
+         - CPU noise: steal {steal}, other processes {foreign}.\n\n",
         dates = set(|record| record.date[..10.min(record.date.len())].to_owned()),
         cpu = machine.cpu,
         cores = machine.cores,
@@ -140,7 +141,7 @@ fn heading(records: &[&Record], first: &Record) -> String {
     )
 }
 
-/// By service, the largest of its nodes.
+/// The peak memory of each service's largest node.
 fn memory_used(records: &[&Record]) -> String {
     let mut largest: BTreeMap<&str, u64> = BTreeMap::new();
     for record in records {
@@ -168,15 +169,15 @@ fn cell(side: &[&Record]) -> String {
     if side.iter().all(|record| record.server_cpu_us.is_some()) {
         let servers = middle(&|record| record.server_cpu_us.unwrap_or_default());
         let generator = middle(&|record| record.generator_cpu_us);
-        write!(text, ", {servers:.0} + {generator:.0} µs").expect("a string takes any text");
+        write!(text, ", {servers:.0} + {generator:.0} µs").expect("writing to a String cannot fail");
         if side.iter().any(|record| record.rate.is_some()) {
             let cores = servers * middle(&|record| record.per_second) / 1e6;
-            write!(text, ", servers {cores:.2} cores").expect("a string takes any text");
+            write!(text, ", servers {cores:.2} cores").expect("writing to a String cannot fail");
         }
     }
     let errors: u64 = side.iter().map(|record| record.error_count()).sum();
     if errors > 0 {
-        write!(text, ", **{errors} errors**").expect("a string takes any text");
+        write!(text, ", **{errors} errors**").expect("writing to a String cannot fail");
     }
     text
 }
@@ -205,7 +206,7 @@ pub fn ratio_cell(label: &str, main: &[f64], cpu: &[f64]) -> String {
     }
     let mut text = format!("{label}**{:.2}** ({:.2} … {:.2})", median(main), smallest(main), largest(main));
     if !cpu.is_empty() {
-        write!(text, ", CPU {:.2}", median(cpu)).expect("a string takes any text");
+        write!(text, ", CPU {:.2}", median(cpu)).expect("writing to a String cannot fail");
     }
     text
 }
@@ -213,7 +214,7 @@ pub fn ratio_cell(label: &str, main: &[f64], cpu: &[f64]) -> String {
 impl Row {
     fn of(record: &Record) -> Self {
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-        // Checked to be positive when it was asked for.
+        // The rate was validated as positive when the plan was checked.
         let rate = record.rate.map(|rate| (rate * 1000.0) as u64);
         Self {
             workload: record.workload,
@@ -225,23 +226,25 @@ impl Row {
         }
     }
 
-    /// Says of value sizes only what differs between rows, and of nodes only if they are not three.
+    /// The row label. It includes the value size only if rows differ in it, and the node count only if it is not three.
     fn title(&self, rows: &BTreeMap<Self, Vec<&Record>>) -> String {
-        let mut title = format!("{}, C={}", self.workload.title(), self.clients);
+        let noun = if self.clients == 1 { "client" } else { "clients" };
+        let mut title = format!("{}, {} {noun}", self.workload.title(), self.clients);
         if let Some(sessions) = self.sessions {
-            write!(title, ", {} sessions", grouped(sessions.into())).expect("a string takes any text");
+            write!(title, ", {} sessions", grouped(sessions.into()))
+                .expect("writing to a String cannot fail");
         }
         if let Some(rate) = self.rate {
-            write!(title, ", {}/s asked for", grouped(rate.to_f64() / 1000.0))
-                .expect("a string takes any text");
+            write!(title, ", target rate {}/s", grouped(rate.to_f64() / 1000.0))
+                .expect("writing to a String cannot fail");
         }
         if rows.keys().any(|row| row.value_bytes != self.value_bytes) {
-            write!(title, ", {} B", self.value_bytes).expect("a string takes any text");
+            write!(title, ", {} B", self.value_bytes).expect("writing to a String cannot fail");
         }
         match self.nodes.0 {
             3 => {}
-            1 => title.push_str(", one node"),
-            nodes => write!(title, ", {nodes} nodes").expect("a string takes any text"),
+            1 => title.push_str(", 1 node"),
+            nodes => write!(title, ", {nodes} nodes").expect("writing to a String cannot fail"),
         }
         title
     }

@@ -1,5 +1,5 @@
-//! The tail of latency: puts at a share of the peak rate while checkpoints, compactions, full log files and snapshots
-//! happen, and while a follower stands still.
+//! Measures tail latency of puts at a fraction of peak throughput during checkpoints, compactions, log segment
+//! rollovers and snapshots, and while a follower is paused.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -28,10 +28,10 @@ use crate::{ProgramOptions, Sizes};
 
 #[derive(Args)]
 pub struct Tail {
-    /// Length of the load under which everything happens, in seconds
+    /// Duration of the main measurement, in seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// How long the follower stands still, in seconds; the load before it is measured for as long
+    /// Duration of the follower's pause, and of the measurement before it, in seconds
     #[arg(long, default_value_t = 10)]
     stall: u64,
     /// Rate of the load, as a share of the peak that is found first
@@ -46,13 +46,13 @@ pub struct Tail {
     programs: ProgramOptions,
 }
 
-/// What the peak is measured with.
+/// The number of clients used to measure peak throughput.
 const PEAK_CLIENTS: usize = 64;
 const SETTLE: Duration = Duration::from_secs(3);
-/// How long the load goes on behind the follower that is back.
+/// How long the load continues after the follower resumes.
 const BACK: Duration = Duration::from_secs(10);
 
-/// One operation: when it was due, and how long after that it was answered.
+/// One operation's scheduled time, and its latency from that time.
 #[derive(Clone, Copy)]
 struct Sample {
     due: Duration,
@@ -86,7 +86,7 @@ pub async fn run(options: Tail) -> Result<()> {
     Ok(())
 }
 
-/// Puts a second of so many clients in a closed loop.
+/// Measures closed-loop put throughput with `clients` clients.
 pub async fn peak(hosts: &[String], clients: usize, shape: Shape) -> Result<f64> {
     let shape = Shape { clients, ..shape };
     let (warmup, window) = (Duration::from_secs(2), Duration::from_secs(6));
@@ -96,7 +96,7 @@ pub async fn peak(hosts: &[String], clients: usize, shape: Shape) -> Result<f64>
     Ok(tally.latencies.len().to_f64() / tally.window.as_secs_f64())
 }
 
-/// Load, and in its second half a new member, who needs a snapshot.
+/// Applies load, and in the second half adds a member that needs a snapshot.
 async fn everything_happens(
     options: &Tail,
     program: &Program,
@@ -174,7 +174,7 @@ async fn a_follower_stands_still(options: &Tail, cluster: &Cluster, rate: f64) -
     let closed = load.began.elapsed();
     let samples = load.stop().await?;
     println!(
-        "\n| clients of the other two nodes | operations | p50 | p99 | p99.9 | max |\n|---|---|---|---|---|---|"
+        "\n| Phase (clients of the other two nodes) | Operations | p50 | p99 | p99.9 | max |\n|---|---|---|---|---|---|"
     );
     let mut p99 = Vec::new();
     for (title, range) in [
@@ -198,10 +198,10 @@ fn report(samples: &[Sample], spans: &[Span], length: Duration) -> Result<()> {
     let whole = histogram(samples.iter())?;
     let p50 = whole.value_at_quantile(0.5).to_f64();
     println!(
-        "\n| while | share of the time | times | operations | p50 | p99 | p99.9 | max |\n|---|---|---|---|---|---|---|---|"
+        "\n| During | Share of time | Occurrences | Operations | p50 | p99 | p99.9 | max |\n|---|---|---|---|---|---|---|---|"
     );
-    println!("| everything | 100 % | | {}", cells(&whole));
-    let mut worst = (whole.value_at_quantile(0.99).to_f64() / p50, "everything");
+    println!("| whole run | 100 % | | {}", cells(&whole));
+    let mut worst = (whole.value_at_quantile(0.99).to_f64() / p50, "whole run");
     for what in Happening::ALL {
         let windows: Vec<&Span> = spans.iter().filter(|span| span.what == what).collect();
         let merged = union(windows.iter().map(|span| (span.from, span.to)).collect());
@@ -216,18 +216,18 @@ fn report(samples: &[Sample], spans: &[Span], length: Duration) -> Result<()> {
     }
     let any = union(spans.iter().map(|span| (span.from, span.to)).collect());
     let calm = histogram(samples.iter().filter(|sample| !holds(&any, sample.due)))?;
-    println!("| none of these | | | {}", cells(&calm));
+    println!("| no background work | | | {}", cells(&calm));
     if let Some(slowest) = samples.iter().max_by_key(|sample| sample.us) {
-        println!("the slowest was due {:.1} s after the load began", slowest.due.as_secs_f64());
+        println!("the slowest operation was scheduled {:.1} s into the run", slowest.due.as_secs_f64());
     }
-    println!("largest p99 ÷ p50 of everything: {:.1} (must: 5), {}", worst.0, worst.1);
+    println!("worst p99 ÷ overall p50: {:.1} (target: at most 5), during: {}", worst.0, worst.1);
     Ok(())
 }
 
 fn print_noise(before: &Reading, after: &Reading) {
     let noise = Noise::between(before, after);
     println!(
-        "of the machine: {:.0} % taken by the hypervisor, {:.0} % used by others, {:.0} % idle",
+        "machine CPU: {:.0} % steal, {:.0} % other processes, {:.0} % idle",
         noise.steal,
         noise.foreign,
         after.machine.idle_since(&before.machine)
@@ -248,7 +248,7 @@ pub fn cells(latencies: &Histogram<u64>) -> String {
     format!("{count} | {} | {} | {} | {} |", at(0.5), at(0.99), at(0.999), ms(latencies.max()))
 }
 
-/// The same time in ranges that do not overlap, in order.
+/// Merges ranges into sorted, non-overlapping ranges.
 pub fn union(mut ranges: Vec<(Duration, Duration)>) -> Vec<(Duration, Duration)> {
     ranges.sort_unstable();
     let mut merged: Vec<(Duration, Duration)> = Vec::new();
@@ -267,7 +267,7 @@ pub fn holds(ranges: &[(Duration, Duration)], moment: Duration) -> bool {
     next > 0 && moment < ranges[next - 1].1
 }
 
-/// Puts at a fixed rate, every one remembered.
+/// Sends puts at a fixed rate and records each one's latency.
 struct Load {
     began: Instant,
     scene: Rc<Scene>,
@@ -320,7 +320,7 @@ async fn repeat(mut client: impl Client, mut pace: Pace, began: Instant, scene: 
         let due = pace.next().await;
         let done = client.step(due).await;
         let us = u64::try_from(due.elapsed().as_micros()).unwrap_or(LATENCY_US_MAX);
-        // What failed was not answered in time either.
+        // Failed operations are included, because they did not succeed in time either.
         scene.samples.borrow_mut().push(Sample { due: due - began, us });
         if let Err(error) = done {
             *scene.errors.borrow_mut().entry(format!("{error:#}")).or_default() += 1;

@@ -16,13 +16,14 @@ pub enum Workload {
     Put,
     /// Linearizable read of one of the keys.
     Get,
-    /// Read of one of the keys from whatever the asked node has.
+    /// Possibly stale read of one of the keys from the node's local state.
     StaleGet,
     /// Nine linearizable reads and a write, of keys chosen at random.
     Mixed,
     /// Replace a key that each client has to itself, if it is still at the revision last seen.
     Cas,
-    /// The same by the transaction that Kubernetes sends to etcd, which reads the key if it is refused; one in twenty is.
+    /// Compare-and-set with the transaction that Kubernetes uses, which reads the key on a conflict. One in twenty
+    /// conflicts.
     Update,
     /// Acquire and release a lock that each client has to itself, under one session.
     Lock,
@@ -30,14 +31,13 @@ pub enum Workload {
     LockContended,
     /// Renew the client's session.
     Renew,
-    /// Very many sessions, each renewed as often as its holder would: a client renews its share of them in turn, a session
-    /// a call.
+    /// Renew many sessions at a realistic interval. Each client renews its share in turn, one session per call.
     RenewMany,
     /// Open a session and close it.
     Session,
-    /// Write a key under a prefix that all clients watch, each with a stream of its own; done when the own stream tells it.
+    /// Write a key under a prefix that every client watches, and wait for the event on the client's own stream.
     Watch,
-    /// Streams on one prefix that others write to at a fixed rate: one operation is one write that came on one stream.
+    /// Watch a prefix that other clients write at a fixed rate. One operation is one event on one stream.
     WatchRate,
     /// Send a message to a queue that all clients share, receive one from it, acknowledge it: three calls.
     Queue,
@@ -84,26 +84,26 @@ impl Workload {
             Self::Put => "put",
             Self::Get => "linearizable get",
             Self::StaleGet => "stale get",
-            Self::Mixed => "nine linearizable gets, one put",
+            Self::Mixed => "90% linearizable get, 10% put",
             Self::Cas => "compare-and-set",
-            Self::Update => "transaction as Kubernetes sends it",
+            Self::Update => "Kubernetes-style transaction",
             Self::Lock => "lock + release, distinct locks",
-            Self::LockContended => "one contended lock, hand-overs",
+            Self::LockContended => "handoffs of one contended lock",
             Self::Renew => "session renewals",
-            Self::RenewMany => "renewals of very many sessions",
-            Self::Session => "session opened + closed",
-            Self::Watch => "put, told to as many streams as clients",
-            Self::WatchRate => "writes told to each of C streams, from due to told",
-            Self::Queue => "one queue, send + receive + ack",
-            Self::QueuePairs => "one queue, half send, half receive + ack",
-            Self::QueueDeep => "one long queue, send + receive + ack",
-            Self::QueueBatch => "one queue, messages sent + received + acked a hundred a call",
-            Self::Pick => "pick an instance",
+            Self::RenewMany => "renewals across many sessions",
+            Self::Session => "session open + close",
+            Self::Watch => "put + watch event, one watch per client",
+            Self::WatchRate => "watch event delivery, one watch per client",
+            Self::Queue => "queue send + receive + ack",
+            Self::QueuePairs => "queue, half producers and half consumers",
+            Self::QueueDeep => "queue send + receive + ack, with a backlog",
+            Self::QueueBatch => "queue messages, in batches of 100",
+            Self::Pick => "pick a service instance",
             Self::Publish => "publish to one topic",
         }
     }
 
-    /// What must be there before the measurement, as many as there are keys.
+    /// The data that must exist before the measurement, with one item per key.
     pub const fn finds(self) -> Option<Found> {
         match self {
             Self::Get | Self::StaleGet | Self::Mixed => Some(Found::Keys),
@@ -113,7 +113,7 @@ impl Workload {
         }
     }
 
-    /// Who does what, of so many clients.
+    /// Divides the clients into feeders and workers.
     pub const fn cast(self, clients: usize) -> Cast {
         match self {
             Self::QueuePairs => Cast { feeders: clients / 2, workers: clients.div_ceil(2) },
@@ -122,8 +122,8 @@ impl Workload {
         }
     }
 
-    /// Things that may be made and not yet taken, so that feeders do not run away from slower workers; the same number
-    /// for every service.
+    /// The maximum number of unconsumed items, so that feeders cannot outrun the workers. It is the same for every
+    /// service.
     pub const fn backlog(self) -> Option<usize> {
         match self {
             Self::QueuePairs => Some(64),
@@ -131,7 +131,7 @@ impl Workload {
         }
     }
 
-    /// Operations per second of a workload that makes no sense as fast as possible.
+    /// The default rate of a workload that is not meaningful in a closed loop.
     pub fn own_rate(self, shape: Shape) -> Option<f64> {
         match self {
             Self::WatchRate => Some(500.0),
@@ -156,7 +156,7 @@ impl Workload {
 /// The clients of a workload. The feeders have the first numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cast {
-    /// They only make what the others take: what they do is no operation.
+    /// Clients that only produce items for the workers. Their calls are not counted as operations.
     pub feeders: usize,
     pub workers: usize,
 }
@@ -171,7 +171,7 @@ impl Cast {
     }
 }
 
-/// What a workload finds when it begins.
+/// The data that a workload needs before it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Found {
     Keys,
@@ -190,7 +190,7 @@ impl Found {
     }
 }
 
-/// A workload, how many clients ask at once, and of how many nodes; written `put@64/1`, or `put` for the default numbers.
+/// A workload with its client and node counts, written `put@64/1`, or `put` for the defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Work {
     pub workload: Workload,
@@ -231,19 +231,19 @@ pub struct Shape {
     pub clients: usize,
     pub keys: u32,
     pub value_bytes: usize,
-    /// Of [`Workload::RenewMany`], all clients together.
+    /// The total number of sessions in [`Workload::RenewMany`].
     pub sessions: u32,
 }
 
-/// How clients share HTTP/2 connections: a service that multiplexes is much cheaper with few of them, because
-/// answers leave together; but clients that are programs of their own have nothing to share.
+/// How clients share HTTP/2 connections. Sharing is much cheaper for a service because it can batch responses, but
+/// clients in separate processes cannot share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Connections {
     /// So many to each node, shared by all clients.
     Shared(usize),
     /// One for each client, as HTTP/1.1 has.
     Each,
-    /// The same, to etcd's gateway: JSON over HTTP/1.1.
+    /// One connection per client to etcd's gateway, using JSON over HTTP/1.1.
     Gateway,
 }
 
@@ -326,18 +326,18 @@ impl KeyChoice {
     }
 }
 
-/// Of so many of [`Workload::Update`] one compares with a revision that is outdated.
+/// One in this many [`Workload::Update`] operations uses a stale revision.
 pub const OUTDATED_EVERY: u64 = 20;
 
 /// So many messages in a batch.
 pub const BATCH: usize = 100;
 
-/// How often a session of [`Workload::RenewMany`] is renewed, and how long it lives without: long enough for all of them
-/// to be opened before the first is renewed.
+/// The renewal interval and ttl of [`Workload::RenewMany`] sessions. They leave time to open all sessions before the
+/// first renewal.
 pub const RENEWED_EVERY: Duration = Duration::from_secs(5);
 pub const RENEWED_TTL: Duration = Duration::from_mins(1);
 
-/// What a stream is waited for to say: whose write it is, and the how-manieth.
+/// The text that a watcher waits for: the writer's number and its sequence number.
 pub fn told(number: usize, turn: u64) -> String {
     format!("watch/{number:04}:{turn:08}")
 }
@@ -345,5 +345,5 @@ pub fn told(number: usize, turn: u64) -> String {
 pub fn key_name(name: &mut String, key: u32) {
     use fmt::Write;
     name.clear();
-    write!(name, "bench/{key:08}").expect("a string takes any text");
+    write!(name, "bench/{key:08}").expect("writing to a String cannot fail");
 }

@@ -24,7 +24,7 @@ pub struct Client {
     lock: String,
     /// The node that stands for the lock while it is held.
     ownership: String,
-    /// Of the client's own key, in compare-and-set.
+    /// The version of the client's own key, for compare-and-set.
     version: i32,
 }
 
@@ -36,14 +36,14 @@ const GET_CHILDREN: i32 = 8;
 const SYNC: i32 = 9;
 const PING: i32 = 11;
 const CLOSE: i32 = -11;
-/// What is sent without being asked has this number, and so has a ping.
+/// The transaction IDs of watch events and pings.
 const EVENT: i32 = -1;
 const PINGED: i32 = -2;
 const NO_NODE: i32 = -101;
 const NODE_EXISTS: i32 = -110;
 const PERSISTENT: i32 = 0;
 const EPHEMERAL_SEQUENTIAL: i32 = 3;
-/// Before the version in what is said of a node: four numbers of 64 bits.
+/// The offset of the version in a node's `Stat`, after four 64-bit numbers.
 const STAT_BEFORE_VERSION: usize = 32;
 
 impl ZooKeeper {
@@ -138,7 +138,7 @@ impl service::Client for Client {
 }
 
 impl Client {
-    /// Version -1 is any, and then a node that is not there is made, unless another client is quicker.
+    /// Writes a node. Version -1 matches any version and creates a missing node, unless another client does so first.
     async fn put(&mut self, version: i32) -> Result<()> {
         let path = format!("/{}", self.key);
         loop {
@@ -181,7 +181,8 @@ impl Client {
         }
     }
 
-    /// As its own recipe: a node in a line; whoever is first holds. Nobody else wants these.
+    /// Acquires an uncontended lock with ZooKeeper's recipe: create a sequential node, and the lowest one holds the
+    /// lock.
     async fn acquire(&mut self) -> Result<()> {
         let place = format!("{}/place-", self.lock);
         match self.link.create(&place, b"", EPHEMERAL_SEQUENTIAL).await? {
@@ -218,7 +219,7 @@ struct Link {
     number: i32,
 }
 
-/// What was answered, or the code of the error.
+/// A response body, or an error code.
 type Answer = std::result::Result<BytesMut, i32>;
 
 impl Link {
@@ -275,7 +276,7 @@ impl Link {
         let create = |out: &mut BytesMut| {
             put_text(out, path);
             put_bytes(out, value);
-            // Everybody may do everything.
+            // An ACL that allows everything.
             out.put_i32(1);
             out.put_i32(31);
             put_text(out, "world");

@@ -1,4 +1,4 @@
-//! What Coracle has to reach in the place of etcd, and the table that holds measurements against it.
+//! Coracle's performance targets as a replacement for etcd, and the table that compares measurements with them.
 
 use std::fmt::Write;
 
@@ -11,25 +11,25 @@ use crate::workload::Workload;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Row {
-    /// Puts a second
+    /// Put throughput
     Put,
-    /// Linearizable ranges of one key a second
+    /// Throughput of linearizable single-key ranges
     Range,
-    /// Transactions a second, as Kubernetes sends them
+    /// Throughput of Kubernetes-style transactions
     Txn,
-    /// Keep-alives a second, each client's on its stream
+    /// Keep-alive throughput, with one stream per client
     KeepAlive,
     /// The p99 from write to event, under 1 000 writes a second
     Watch,
     /// Peak resident memory of the largest node
     Memory,
-    /// Processor time of a put by gRPC, beside one by HTTP/1.1
+    /// CPU per put over gRPC, compared with HTTP/1.1
     PutCost,
-    /// The same of a linearizable get
+    /// CPU per linearizable get over gRPC, compared with HTTP/1.1
     GetCost,
 }
 
-/// Who is asked, and how.
+/// The service and protocol being measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     Grpc,
@@ -37,14 +37,14 @@ pub enum Side {
     Etcd,
 }
 
-/// Peak memory with so many keys written: Coracle's, then etcd's.
+/// The peak memory of Coracle and of etcd, in that order, after writing a number of keys.
 #[derive(Clone, Copy)]
 pub struct Stored {
     pub keys: u32,
     pub peak_mib: [u64; 2],
 }
 
-/// For Coracle's value by gRPC, divided by the other.
+/// A bound on Coracle's gRPC result divided by the baseline.
 #[derive(Clone, Copy)]
 enum Target {
     AtLeast(f64),
@@ -58,11 +58,11 @@ struct Line {
     other: Side,
     ratios: Vec<f64>,
     target: Target,
-    /// Why the ratio says nothing.
+    /// Why the ratio is invalid, if it is.
     void: Option<String>,
 }
 
-/// Writers that fall further behind their rate than this have measured another load.
+/// A measurement is invalid if the writers achieve less than this fraction of their target rate.
 const SHARE_OF_RATE_MIN: f64 = 0.9;
 
 impl Side {
@@ -76,7 +76,7 @@ impl Side {
 }
 
 impl Row {
-    /// The load that it looks at, and who does it beside Coracle by gRPC.
+    /// The row's workload, and the baseline with which Coracle over gRPC is compared.
     pub const fn load(self) -> Option<(Workload, Side)> {
         match self {
             Self::Put => Some((Workload::Put, Side::Etcd)),
@@ -98,12 +98,12 @@ impl Row {
         match self {
             Self::Put => ("put", Target::AtLeast(3.0)),
             Self::Range => ("linearizable range", Target::AtLeast(3.0)),
-            Self::Txn => ("transaction as Kubernetes sends it", Target::AtLeast(3.0)),
+            Self::Txn => ("Kubernetes-style transaction", Target::AtLeast(3.0)),
             Self::KeepAlive => ("lease keep-alives", Target::AtLeast(2.0)),
-            Self::Watch => ("p99 of a watch under 1 000 writes a second", Target::AtMost(0.5)),
-            Self::Memory => ("memory of a node", Target::Less),
-            Self::PutCost => ("processor time of a put", Target::AtMost(1.4)),
-            Self::GetCost => ("processor time of a get", Target::AtMost(1.4)),
+            Self::Watch => ("watch p99 latency at 1 000 writes/s", Target::AtMost(0.5)),
+            Self::Memory => ("peak memory per node", Target::Less),
+            Self::PutCost => ("CPU per put", Target::AtMost(1.4)),
+            Self::GetCost => ("CPU per get", Target::AtMost(1.4)),
         }
     }
 
@@ -140,7 +140,7 @@ impl Row {
     }
 }
 
-/// After the same work on both sides; and after the loads that both had, in which the faster has written more.
+/// The memory rows: after identical work, and after the shared workloads, in which the faster service has written more.
 fn memory(rows: &[Row], records: &[Record], stored: Option<Stored>) -> Vec<Line> {
     let (title, target) = Row::Memory.target();
     let line = |when: &str, [ours, theirs]: [f64; 2]| Line {
@@ -160,26 +160,27 @@ fn memory(rows: &[Row], records: &[Record], stored: Option<Stored>) -> Vec<Line>
             let of_side = records.iter().filter(|record| record.service == side.title());
             largest(&of_side.filter_map(|record| Row::Memory.value(record)).collect::<Vec<_>>())
         });
-        lines.push(line("under the loads", peaks));
+        lines.push(line("under load", peaks));
     }
     lines
 }
 
 fn flaw(record: &Record) -> Option<String> {
     let service = &record.service;
-    // Each write is told to each watch.
+    // Every watch receives every write.
     let asked = record.rate.map_or(0.0, |rate| rate * (record.clients as u64).to_f64());
     if let Some(error) = record.errors.keys().next() {
         Some(format!("{service}: {error}"))
     } else if record.operations == 0 {
-        Some(format!("{service} answered nothing"))
+        Some(format!("{service} completed no operations"))
     } else {
-        (record.per_second < asked * SHARE_OF_RATE_MIN).then(|| format!("{service} fell behind the rate"))
+        (record.per_second < asked * SHARE_OF_RATE_MIN)
+            .then(|| format!("{service} did not sustain the target rate"))
     }
 }
 
 pub fn render(rows: &[Row], records: &[Record], stored: Option<Stored>) -> String {
-    let mut text = format!("| work | {} | beside | ratio | target | |\n", Side::Grpc.title());
+    let mut text = format!("| Workload | {} | Baseline | Ratio | Target | Result |\n", Side::Grpc.title());
     text.push_str("|---|---|---|---|---|---|\n");
     let lines = rows.iter().flat_map(|row| match row.load() {
         Some((workload, other)) => vec![row.line(records, workload, other)],
@@ -197,25 +198,22 @@ pub fn render(rows: &[Row], records: &[Record], stored: Option<Stored>) -> Strin
             Target::Less => ("< 1".to_owned(), ratio < 1.0),
         };
         let verdict = match void {
-            Some(why) => format!("**void**: {why}"),
-            None if reached => "reached".to_owned(),
-            None => "**not reached**".to_owned(),
+            Some(why) => format!("**invalid**: {why}"),
+            None if reached => "met".to_owned(),
+            None => "**missed**".to_owned(),
         };
         let other = other.title();
         writeln!(
             text,
             "| {title} | {ours} | {other}: {theirs} | {ratio:.2}{spread} | {target} | {verdict} |"
         )
-        .expect("a string takes any text");
+        .expect("writing to a String cannot fail");
     }
     if !records.is_empty() {
         let most = |of: fn(&Record) -> f64| largest(&records.iter().map(of).collect::<Vec<_>>());
         let (steal, foreign) = (most(|record| record.noise.steal), most(|record| record.noise.foreign));
-        writeln!(
-            text,
-            "\nOf the machine the hypervisor took up to {steal:.0} %, other programs {foreign:.0} %."
-        )
-        .expect("a string takes any text");
+        writeln!(text, "\nCPU noise: up to {steal:.0} % steal and {foreign:.0} % other processes.")
+            .expect("writing to a String cannot fail");
     }
     text
 }

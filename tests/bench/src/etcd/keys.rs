@@ -1,4 +1,4 @@
-//! Calls on single keys, and what their answers have to say.
+//! Single-key etcd calls and the checks on their responses.
 
 use anyhow::{Result, ensure};
 
@@ -43,8 +43,8 @@ impl Client {
         Ok(())
     }
 
-    /// As Kubernetes updates an object. Now and then from an outdated revision, as its cache has them: that must be
-    /// refused, and answered with the last value that was taken.
+    /// Updates a key as Kubernetes does. Some updates use a stale revision, as from its cache. Those must fail and
+    /// return the last accepted value.
     pub(super) async fn update(&mut self) -> Result<()> {
         let floor = self.ledger.borrow().newest;
         self.turn += 1;
@@ -76,7 +76,7 @@ impl Client {
         Message::default().message(1, &compare).message(2, &then)
     }
 
-    /// What the answer to a range of `key` alone has found.
+    /// Extracts the entry from the response to a range request for `key` alone.
     fn own_entry<'a>(&self, range: &'a [u8]) -> Result<&'a [u8]> {
         let entry = protobuf::bytes(range, 2)?;
         let own = protobuf::number(range, 4)? == 1 && protobuf::bytes(entry, 1)? == self.key.as_bytes();

@@ -1,4 +1,4 @@
-//! What all clients of one measurement were told, against which each later answer is held.
+//! Records the responses to all clients of a measurement, and checks each later response against them.
 
 use std::collections::HashMap;
 
@@ -8,14 +8,14 @@ use crate::grpc::Channel;
 use crate::protobuf::{self, Message};
 use crate::workload::is_value_of;
 
-/// Of one answer, when keys are read back.
+/// The size of one response when keys are read back.
 const PAGE_BYTES: usize = 1 << 18;
 
 #[derive(Default)]
 pub struct Ledger {
-    /// The highest revision that anybody was told: no call that begins now may answer from before it.
+    /// The highest revision that any client has seen. A call that starts now must not return an older one.
     pub newest: u64,
-    /// Of all writes.
+    /// The revisions of all writes.
     revisions: Vec<u64>,
     /// The numbered keys that were written, each with the revision of its last write.
     keys: HashMap<Vec<u8>, u64>,
@@ -45,7 +45,8 @@ impl Ledger {
         }
     }
 
-    /// When nobody writes any more: no two writes had one revision, and each key is as its last write left it.
+    /// Checks, after all writes have ended, that no two writes share a revision and that each key matches its last
+    /// write.
     pub async fn audit(mut self, channel: &Channel, value_bytes: usize) -> Result<()> {
         self.revisions.sort_unstable();
         ensure!(self.revisions.windows(2).all(|two| two[0] != two[1]), "two writes answered one revision");
@@ -77,7 +78,7 @@ impl Ledger {
     }
 }
 
-/// The first key behind this one.
+/// The smallest key greater than `key`.
 fn after(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
 }

@@ -81,7 +81,7 @@ fn the_queue_of_etcd_is_raced_for_and_does_not_grow() {
 fn every_watch_of_etcd_tells_every_write() {
     for connections in [Connections::Each, Connections::Shared(2)] {
         let (tally, state) = load(Workload::WatchRate, Some(300.0), connections);
-        // Four streams; what was told before and after the window is not counted.
+        // There are four streams. Events outside the window are not counted.
         let told = state.borrow().puts.len() as u64 * 4;
         assert!(tally.latencies.len() <= told, "{} of {told}", tally.latencies.len());
     }
@@ -138,7 +138,7 @@ fn writes_at_the_same_time_may_not_share_a_revision() {
     assert_eq!(failure.to_string(), "two writes answered one revision");
 }
 
-/// A follower of etcd told a new watch the last write of the load before, which was counted as an error.
+/// Regression: an etcd follower sent a new watch the last write of the previous load, which counted as an error.
 #[test]
 fn a_watch_begins_after_all_that_was_written_before() {
     let state = Shared::default();

@@ -1,4 +1,4 @@
-//! A server that answers as Coracle does, for as much as the generator asks.
+//! A fake Coracle server that implements only what the load generator uses.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +38,7 @@ pub struct State {
     pub published: u64,
     /// Values of the keys that were written under the watched prefix, in order.
     pub told: Vec<String>,
-    /// How often the how-manieth of them is told, if not once.
+    /// The index of an event to drop or duplicate, and how many copies of it to send.
     pub copies: Option<(usize, usize)>,
     /// Before each answer.
     pub delay: Duration,
@@ -53,7 +53,7 @@ pub async fn serve(state: Shared) -> String {
     listen(move |stream| converse(stream, state.clone())).await
 }
 
-/// The same for any conversation.
+/// Serves each connection with `converse`, and returns `host:port`.
 pub async fn listen<F: Future<Output = ()> + 'static>(converse: impl Fn(TcpStream) -> F + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let host = listener.local_addr().unwrap().to_string();

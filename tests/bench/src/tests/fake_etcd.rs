@@ -1,4 +1,4 @@
-//! A server that answers as etcd does, for as much as the generator asks; or wrongly, in one way.
+//! A fake etcd server that implements only what the load generator uses. It can inject one kind of wrong response.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -92,7 +92,7 @@ fn framed(message: &Message) -> Bytes {
     frame.freeze()
 }
 
-/// That the watch is made, then what is put; several events an answer, if there are.
+/// Sends the watch creation response and then the puts, with several events per response when available.
 async fn tell(sender: &mut h2::SendStream<Bytes>, state: &Shared) {
     let mut from = state.borrow().lags_at.unwrap_or(state.borrow().puts.len());
     let mut answer = Message::default().number(3, 1);

@@ -1,4 +1,4 @@
-//! When something happened, and whose latency that explains.
+//! Tests for attributing latency samples to background work.
 
 use std::time::Duration;
 

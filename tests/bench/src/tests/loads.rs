@@ -160,11 +160,11 @@ fn every_stream_tells_every_write_from_the_moment_it_was_due() {
     let state = Shared::default();
     let tally = load(Workload::WatchRate, &state, Some(200.0));
     assert_eq!(tally.errors, [].into());
-    // Four streams; what was told before and after the window is not counted.
+    // There are four streams. Events outside the window are not counted.
     let told = state.borrow().told.len() as u64 * 4;
     assert!(!tally.latencies.is_empty() && tally.latencies.len() <= told, "{told} told");
 
-    // A server that is slow to answer tells late, and that counts.
+    // A slow server delivers events late, which counts as latency.
     let state = Shared::default();
     state.borrow_mut().delay = Duration::from_millis(30);
     let tally = load(Workload::WatchRate, &state, Some(200.0));
@@ -253,7 +253,7 @@ fn the_open_loop_asks_at_its_rate() {
 fn the_open_loop_counts_the_wait_of_operations_that_were_due() {
     let state = Shared::default();
     state.borrow_mut().delay = Duration::from_millis(20);
-    // 4 clients answered in 20 ms do 200 a second: at 800 each next operation begins later after it was due.
+    // 4 clients with 20 ms responses manage 200 per second, so at 800 each operation starts further behind schedule.
     let tally = load(Workload::Put, &state, Some(800.0));
     assert!(tally.latencies.max() > 100_000, "max {} µs", tally.latencies.max());
     let closed = load(Workload::Put, &state, None);

@@ -1,4 +1,4 @@
-//! Servers that answer as NATS and ZooKeeper do, for as much as the generator asks.
+//! Tests against fake NATS and ZooKeeper servers that implement only what the load generator uses.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -98,14 +98,14 @@ async fn deliver(state: &RefCell<Stream>, count: usize) -> Vec<u8> {
     answer
 }
 
-/// Now and then it asks whether anybody is there.
+/// Encodes a message, sometimes with a ping.
 fn told(from: &str, payload: &[u8]) -> Vec<u8> {
     let head = format!("PING\r\nMSG {from} {}\r\n", payload.len());
     [head.as_bytes(), payload, b"\r\n"].concat()
 }
 
 impl Stream {
-    /// How many messages are asked for by that, also by an acknowledgement.
+    /// The number of messages that a pull request or an acknowledgement requests.
     fn wanted(&mut self, subject: &str, payload: &[u8]) -> Option<usize> {
         let request = payload.strip_prefix(b"+NXT ").filter(|_| subject.starts_with("$JS.ACK."));
         self.acknowledged += u64::from(request.is_some());
@@ -114,7 +114,7 @@ impl Stream {
         request["batch"].as_u64()?.try_into().ok()
     }
 
-    /// What the inbox is told.
+    /// Handles a publish and returns the reply for the inbox.
     fn published(&mut self, subject: &str, inbox: &str, payload: Vec<u8>) -> Vec<u8> {
         let answer = if subject.starts_with("$JS.ACK.") {
             assert_eq!(payload, b"+ACK");
@@ -170,7 +170,7 @@ async fn zookeeper(mut stream: TcpStream, tree: Tree) {
             let (number, what) = (request.get_i32(), request.get_i32());
             places += 1;
             let (code, body) = answered(what, request, &tree, places);
-            // Somebody watches something: that is told in between.
+            // Interleave a watch event with the responses.
             answer.put_i32(16);
             answer.put_i32(-1);
             answer.put_bytes(0, 12);

@@ -1,4 +1,4 @@
-//! How etcd comes into the cache.
+//! Tests for building and caching etcd.
 
 use std::fs;
 

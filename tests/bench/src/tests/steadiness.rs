@@ -1,10 +1,10 @@
-//! The verdict on memory over time.
+//! Tests for the detection of memory growth.
 
 use std::time::Duration;
 
 use crate::steady::{Change, Curve};
 
-/// Forty looks, three seconds apart, at two nodes.
+/// Forty samples of two nodes, three seconds apart.
 fn curve(mib: impl Fn(usize) -> [u64; 2]) -> Curve {
     let looks = (0..40).map(|look| {
         let at = Duration::from_secs(3 * (look as u64 + 1));
@@ -32,7 +32,7 @@ fn one_node_that_grows_is_told_with_its_pace() {
     let growing = curve(|look| [200 + look as u64, 300]);
     let changes = growing.changes().unwrap();
     assert_eq!(changes.iter().map(|change| change.flat).collect::<Vec<_>>(), [false, true]);
-    // A MiB in each look of three seconds is twenty a minute.
+    // One MiB per three-second sample is twenty per minute.
     let report = growing.report().unwrap();
     assert!(
         report.contains(

@@ -39,13 +39,13 @@ fn a_row_holds_medians_and_the_ratio_of_neighbours() {
     assert_eq!(
         rows,
         [
-            "| work | Ours | Theirs | Ours ÷ Theirs |",
+            "| Workload | Ours | Theirs | Ours ÷ Theirs |",
             "|---|---|---|---|",
-            "| put, C=64 | 20 000/s, 1.50 ms / 9.00 ms, 50 + 20 µs | 10 000/s, 1.50 ms / 9.00 ms, 50 + 20 µs | **3.00** (2.00 … 4.00), CPU 1.00 |",
+            "| put, 64 clients | 20 000/s, 1.50 ms / 9.00 ms, 50 + 20 µs | 10 000/s, 1.50 ms / 9.00 ms, 50 + 20 µs | **3.00** (2.00 … 4.00), CPU 1.00 |",
         ]
     );
     assert!(text.contains("commit abc; Ours 1, Theirs 1"), "{text}");
-    assert!(text.contains("Peak resident memory of a node: Ours 50 MiB; Theirs 50 MiB"), "{text}");
+    assert!(text.contains("Peak memory per node: Ours 50 MiB; Theirs 50 MiB"), "{text}");
 }
 
 #[test]
@@ -72,8 +72,8 @@ fn rows_of_one_node_follow_those_of_three_and_lack_those_who_do_not_do_them() {
     records.push(alone);
     let text = render(&records);
     let rows: Vec<&str> = text.lines().filter(|line| line.starts_with("| put")).collect();
-    assert!(rows[0].starts_with("| put, C=64 | 20 000/s"), "{text}");
-    assert_eq!(rows[1], "| put, C=64, one node | 50 000/s, 1.50 ms / 9.00 ms, 50 + 20 µs | – | – |");
+    assert!(rows[0].starts_with("| put, 64 clients | 20 000/s"), "{text}");
+    assert_eq!(rows[1], "| put, 64 clients, 1 node | 50 000/s, 1.50 ms / 9.00 ms, 50 + 20 µs | – | – |");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn at_a_rate_lateness_is_compared() {
     let row = text.lines().find(|line| line.starts_with("| put")).unwrap();
     assert_eq!(
         row,
-        "| put, C=64, 20 000/s asked for | 20 000/s, 1.50 ms / 9.00 ms, 50 + 20 µs, servers 1.00 cores \
+        "| put, 64 clients, target rate 20 000/s | 20 000/s, 1.50 ms / 9.00 ms, 50 + 20 µs, servers 1.00 cores \
          | 20 000/s, 1.50 ms / 27.00 ms, 50 + 20 µs, servers 1.00 cores | p99 **3.00** (3.00 … 3.00), CPU 1.00 |"
     );
 }

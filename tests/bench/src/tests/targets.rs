@@ -1,4 +1,4 @@
-//! The table of Coracle in the place of etcd.
+//! Tests for the `as-etcd` results table.
 
 use super::tables::record;
 use crate::as_etcd::targets::{Row, Side, Stored, render};
@@ -37,10 +37,10 @@ fn rates_are_held_against_their_targets() {
     assert_eq!(
         lines(&[Row::Put, Row::Range, Row::Txn, Row::KeepAlive], &records, None),
         [
-            "| put | 20 000/s | etcd: 10 000/s | 3.00 (2.00 … 4.00) | ≥ 3 | reached |",
-            "| linearizable range | 290/s | etcd: 100/s | 2.90 | ≥ 3 | **not reached** |",
-            "| transaction as Kubernetes sends it | 400/s | etcd: 100/s | 4.00 | ≥ 3 | reached |",
-            "| lease keep-alives | 250/s | etcd: 100/s | 2.50 | ≥ 2 | reached |",
+            "| put | 20 000/s | etcd: 10 000/s | 3.00 (2.00 … 4.00) | ≥ 3 | met |",
+            "| linearizable range | 290/s | etcd: 100/s | 2.90 | ≥ 3 | **missed** |",
+            "| Kubernetes-style transaction | 400/s | etcd: 100/s | 4.00 | ≥ 3 | met |",
+            "| lease keep-alives | 250/s | etcd: 100/s | 2.50 | ≥ 2 | met |",
         ]
     );
 }
@@ -56,8 +56,8 @@ fn the_cost_of_grpc_is_beside_that_of_http() {
     assert_eq!(
         lines(&[Row::PutCost, Row::GetCost], &records, None),
         [
-            "| processor time of a put | 60.0 µs | Coracle by HTTP/1.1: 50.0 µs | 1.20 | ≤ 1.4 | reached |",
-            "| processor time of a get | 75.0 µs | Coracle by HTTP/1.1: 50.0 µs | 1.50 | ≤ 1.4 | **not reached** |",
+            "| CPU per put | 60.0 µs | Coracle by HTTP/1.1: 50.0 µs | 1.20 | ≤ 1.4 | met |",
+            "| CPU per get | 75.0 µs | Coracle by HTTP/1.1: 50.0 µs | 1.50 | ≤ 1.4 | **missed** |",
         ]
     );
 }
@@ -71,36 +71,38 @@ fn a_watch_counts_only_at_its_rate() {
     records[0].latency_us.p99 = 3000;
     assert_eq!(
         lines(&[Row::Watch], &records, None),
-        ["| p99 of a watch under 1 000 writes a second | 3.00 ms | etcd: 9.00 ms | 0.33 | ≤ 0.5 | reached |"]
+        ["| watch p99 latency at 1 000 writes/s | 3.00 ms | etcd: 9.00 ms | 0.33 | ≤ 0.5 | met |"]
     );
     records[1].per_second = 2000.0;
-    assert!(lines(&[Row::Watch], &records, None)[0].ends_with("| **void**: etcd fell behind the rate |"));
+    assert!(
+        lines(&[Row::Watch], &records, None)[0]
+            .ends_with("| **invalid**: etcd did not sustain the target rate |")
+    );
 }
 
 #[test]
 fn a_wrong_answer_or_none_makes_a_row_void() {
     let mut records = pair(Workload::Put, [900.0, 100.0]);
     records[1].operations = 0;
-    assert!(lines(&[Row::Put], &records, None)[0].ends_with("| **void**: etcd answered nothing |"));
+    assert!(lines(&[Row::Put], &records, None)[0].ends_with("| **invalid**: etcd completed no operations |"));
     records[0].errors.insert("a key is gone".to_owned(), 1);
-    assert!(lines(&[Row::Put], &records, None)[0].ends_with("| **void**: Coracle by gRPC: a key is gone |"));
+    assert!(
+        lines(&[Row::Put], &records, None)[0].ends_with("| **invalid**: Coracle by gRPC: a key is gone |")
+    );
 }
 
 #[test]
 fn memory_is_that_of_the_largest_node_after_the_same_work_and_under_the_loads() {
     let stored = Some(Stored { keys: 100_000, peak_mib: [80, 160] });
     let written =
-        "| memory of a node, 100 000 keys written | 80 MiB | etcd: 160 MiB | 0.50 | < 1 | reached |";
+        "| peak memory per node, 100 000 keys written | 80 MiB | etcd: 160 MiB | 0.50 | < 1 | met |";
     assert_eq!(lines(&[Row::Memory], &[], stored), [written]);
     let mut records = pair(Workload::Put, [900.0, 100.0]);
     records.extend(pair(Workload::Get, [900.0, 100.0]));
     records[2].peak_rss_mib = vec![60, 100, 70];
     assert_eq!(
         lines(&[Row::Memory, Row::Put, Row::Range], &records, stored)[..2],
-        [
-            written,
-            "| memory of a node, under the loads | 100 MiB | etcd: 50 MiB | 2.00 | < 1 | **not reached** |"
-        ]
+        [written, "| peak memory per node, under load | 100 MiB | etcd: 50 MiB | 2.00 | < 1 | **missed** |"]
     );
 }
 
