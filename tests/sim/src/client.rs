@@ -1,7 +1,7 @@
-//! A caller of the service layer, and its way to a node and back.
+//! A simulated client of the service layer, including the latency between the client and a node.
 //!
-//! A request is a closure over `App` and `Caller` that runs inside the process of a node, as an HTTP route would. When its
-//! caller goes away it is dropped, as soon as the node hears of that.
+//! A request is a closure over `App` and `Caller` that runs inside a node's process, as an HTTP handler would. If the
+//! client disconnects, the request is dropped as soon as the node notices.
 
 use std::cell::Cell;
 use std::fmt::{Debug, Display};
@@ -19,18 +19,19 @@ use crate::cluster::Cluster;
 use crate::dice::Dice;
 use crate::story::{self, Time};
 
-/// See the module.
+/// A simulated client that sends requests to the nodes of a cluster.
 pub struct Client {
     pub name: String,
     pub dice: Dice,
-    /// How often a repeated call was refused while an earlier request of it may still arrive: a key remembers no refusal.
+    /// The number of retries that were rejected while an earlier attempt could still arrive. An idempotency key does
+    /// not record rejections, so that attempt may still take effect.
     pub strays: Cell<u32>,
     cluster: Rc<Cluster>,
-    /// Which node it asks. It goes on to the next after a failure, and now and then without one.
+    /// Selects the node to call. It advances after a failure, and sometimes at random.
     turn: Cell<usize>,
 }
 
-/// One call, as its caller saw it.
+/// One call, as the client observed it.
 #[derive(Debug, Clone)]
 pub struct Call<T> {
     pub asked: Time,
@@ -38,13 +39,13 @@ pub struct Call<T> {
     pub told: Told<T>,
 }
 
-/// What a caller knows of its call.
+/// The outcome of a call, as far as the client knows.
 #[derive(Debug, Clone)]
 pub enum Told<T> {
     Yes(T),
-    /// The node says that it had no effect.
+    /// The node reported that the call had no effect.
     No(Fault),
-    /// No answer, or one that leaves the effect open. It may still happen.
+    /// There was no response, or an error that leaves the outcome unknown. The call may still take effect.
     Unknown,
 }
 
@@ -57,7 +58,7 @@ impl<T> Call<T> {
         if let Told::No(fault) = &self.told { Some(fault) } else { None }
     }
 
-    /// Whether a client would send it again.
+    /// Whether a client would retry the call.
     pub fn is_open(&self) -> bool {
         let passes = |fault: &Fault| matches!(fault.retry(), Retry::SameRequest | Retry::OtherNode);
         self.yes().is_none() && self.no().is_none_or(passes)
@@ -69,7 +70,7 @@ impl Client {
         Self { name: name.into(), strays: Cell::new(0), turn: Cell::new(dice.draw(0..60)), dice, cluster }
     }
 
-    /// A line for the story.
+    /// Adds a line to the trace.
     pub fn tell(&self, subject: &str, what: impl Display) {
         story::tell(&self.name, subject, what);
     }
@@ -79,12 +80,12 @@ impl Client {
         Idempotency { key: format!("{}-{:x}", self.name, self.dice.any()).into(), fingerprint: 0 }
     }
 
-    /// Ask the next node from now on.
+    /// Sends later requests to the next node.
     pub fn move_on(&self) {
         self.turn.update(|turn| turn + 1);
     }
 
-    /// One request to one node, given up after `patience`, or when this future is dropped.
+    /// Sends one request to one node. The request is abandoned when the timeout passes or this future is dropped.
     pub async fn call<T: Debug + 'static>(
         &self,
         subject: &str,
@@ -100,7 +101,7 @@ impl Client {
             Ok(Some(Err(fault))) if fault.effect == Effect::None => Told::No(fault),
             Ok(_) => Told::Unknown,
             Err(_) => {
-                self.tell(subject, "gives up");
+                self.tell(subject, "times out");
                 self.move_on();
                 Told::Unknown
             }
@@ -108,7 +109,7 @@ impl Client {
         Call { asked, answered: story::now(), told }
     }
 
-    /// The same under one idempotency key at one node after the other, until it is decided.
+    /// Retries a request with one idempotency key on one node after another until its outcome is known.
     pub async fn insist<T: Debug + 'static>(
         &self,
         subject: &str,
@@ -132,7 +133,7 @@ impl Client {
         }
     }
 
-    /// A request with any number of answers. Dropping the stream hangs up.
+    /// Sends a request that can have any number of responses. Dropping the stream disconnects.
     pub fn stream<T: Debug + 'static>(
         &self,
         subject: &str,
@@ -143,7 +144,7 @@ impl Client {
             self.move_on();
         }
         let machine = self.cluster.door(self.turn.get());
-        self.tell(subject, format_args!("asks {}: {what}", machine.host.name));
+        self.tell(subject, format_args!("sends to {}: {what}", machine.host.name));
         let (answers, inbox) = unbounded_channel();
         let (cluster, out) = (self.cluster.clone(), Out { answers, cluster: self.cluster.clone() });
         machine.run(async move |app| {
@@ -164,7 +165,7 @@ impl Client {
     }
 }
 
-/// An answer, and when it arrives.
+/// A response and its arrival time.
 type Answer<T> = (Instant, Result<T, Fault>);
 
 /// The node's end of a stream.
@@ -174,7 +175,7 @@ pub struct Out<T> {
 }
 
 impl<T> Out<T> {
-    /// Plain data only: it leaves the process.
+    /// Sends a response. It must be plain data, because it leaves the simulated process.
     pub fn say(&self, answer: T) {
         self.send(Ok(answer));
     }
@@ -193,7 +194,7 @@ pub struct Stream<'a, T> {
 }
 
 impl<T: Debug> Stream<'_, T> {
-    /// `None` once the connection is closed. Dropping the future loses nothing.
+    /// Returns the next response, or `None` once the connection is closed. This is cancel-safe.
     pub async fn next(&mut self) -> Option<Result<T, Fault>> {
         let Self { client, subject, inbox, next } = self;
         if next.is_none() {
@@ -204,9 +205,9 @@ impl<T: Debug> Stream<'_, T> {
             .await;
         let answer = next.take().map(|(_, answer)| answer);
         match &answer {
-            Some(Ok(answer)) => client.tell(subject, format_args!("is told {answer:?}")),
+            Some(Ok(answer)) => client.tell(subject, format_args!("receives {answer:?}")),
             Some(Err(fault)) => {
-                client.tell(subject, format_args!("is told {}: {}", fault.code, fault.detail));
+                client.tell(subject, format_args!("receives {}: {}", fault.code, fault.detail));
             }
             None => client.tell(subject, "has no connection"),
         }
@@ -217,7 +218,7 @@ impl<T: Debug> Stream<'_, T> {
     }
 }
 
-/// Wait for an answer that may not be there yet.
+/// Waits for a response that may be deferred.
 pub async fn awaited<T>(soon: Soon<T>) -> Result<T, Fault> {
     match soon {
         Soon::Now(answer) => Ok(answer),

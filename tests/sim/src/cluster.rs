@@ -1,4 +1,4 @@
-//! The machines of a life, and what must hold of them as a whole.
+//! The simulated machines of one run, and the cluster-wide checks on them.
 
 mod checks;
 mod machine;
@@ -23,12 +23,12 @@ use crate::dice::Dice;
 use crate::plan::Plan;
 use crate::world::{Host, Network, Scheduler, World};
 
-/// See the module.
+/// The machines of one run and the world that they share.
 pub struct Cluster {
     pub plan: Plan,
     pub world: Rc<World>,
     pub weather: Weather,
-    /// Held by whoever changes members or their directories: an operator does one such thing at a time.
+    /// Held while changing members or their data directories, because an operator makes one such change at a time.
     pub operator: tokio::sync::Mutex<()>,
     dice: Dice,
     machines: RefCell<Vec<Rc<Machine>>>,
@@ -38,7 +38,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The founders are switched on.
+    /// Starts the initial members.
     pub fn found(plan: Plan) -> Rc<Self> {
         let dice = Dice::new(plan.luck);
         let world = Rc::new(World {
@@ -59,7 +59,7 @@ impl Cluster {
         cluster
     }
 
-    /// An address that nobody has had.
+    /// Allocates an address that has never been used.
     pub fn address(&self) -> IpAddr {
         self.addresses.update(|last| last + 1);
         [10, 0, 0, self.addresses.get()].into()
@@ -87,7 +87,7 @@ impl Cluster {
         machine
     }
 
-    /// For good.
+    /// Shuts a machine down permanently.
     pub fn switch_off(&self, machine: &Rc<Machine>) {
         machine.hold_down();
         self.machines.borrow_mut().retain(|other| !Rc::ptr_eq(other, machine));
@@ -97,13 +97,13 @@ impl Cluster {
         self.machines.borrow().clone()
     }
 
-    /// Where a caller knocks. It may be down, or no member.
+    /// The machine at `turn`, modulo the number of machines. It may be down or not a member.
     pub fn door(&self, turn: usize) -> Rc<Machine> {
         let machines = self.machines.borrow();
         machines[turn % machines.len()].clone()
     }
 
-    /// Of those that believe to lead, the one with the newest term.
+    /// The machine with the highest term among those that believe they are the leader.
     pub fn leader(&self) -> Option<Rc<Machine>> {
         let term =
             |machine: &Machine| machine.status().filter(|it| it.leader == Some(it.id)).map(|it| it.term);
@@ -114,7 +114,7 @@ impl Cluster {
     }
 }
 
-/// Wait until something is so.
+/// Polls until the condition holds.
 pub async fn until(is_so: impl Fn() -> bool) {
     while !is_so() {
         sleep(Duration::from_millis(20)).await;

@@ -1,6 +1,7 @@
-//! Randomness from a seed.
+//! Seeded random number generation.
 //!
-//! Each caller, fault and process has dice of its own, so that leaving one out does not change what the others draw.
+//! Each client, fault and process has its own generator, so removing one does not change the values that the others
+//! get.
 
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
@@ -11,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// See the module.
+/// A deterministic random number generator.
 pub struct Dice {
     seed: u64,
     state: RefCell<SmallRng>,
@@ -22,7 +23,7 @@ impl Dice {
         Self { seed, state: RefCell::new(SmallRng::seed_from_u64(seed)) }
     }
 
-    /// The dice of somebody with this name, whatever these have drawn so far.
+    /// Derives a generator from this one's seed and a name, independently of the values generated so far.
     pub fn of(&self, name: &str) -> Self {
         Self::new(xxh3_64_with_seed(name.as_bytes(), self.seed))
     }
@@ -39,7 +40,7 @@ impl Dice {
         self.state.borrow_mut().random_bool(probability)
     }
 
-    /// One of these, which are at least one.
+    /// Picks a random element. The slice must not be empty.
     pub fn pick<T: Clone>(&self, among: &[T]) -> T {
         among[self.draw(0..among.len())].clone()
     }
@@ -48,7 +49,7 @@ impl Dice {
         Duration::from_millis(self.draw(range))
     }
 
-    /// Let some milliseconds pass.
+    /// Sleeps for a random number of milliseconds in `range`.
     pub async fn rest(&self, range: RangeInclusive<u64>) {
         tokio::time::sleep(self.millis(range)).await;
     }

@@ -1,4 +1,4 @@
-//! What goes wrong in a life. Each fault begins, lasts and ends by itself, so any of them can be left out.
+//! The faults that a run injects. Each fault undoes its own effect, so any of them can be removed from a plan.
 
 pub mod directory;
 mod disk;
@@ -25,7 +25,7 @@ use crate::verdict::Violation;
 #[derive(Debug)]
 pub struct Kind {
     pub name: &'static str,
-    /// Under which words it is counted.
+    /// The name of its counter in the statistics.
     pub counted: &'static str,
     pub run: for<'a> fn(&'a Blow) -> LocalBoxFuture<'a, ()>,
 }
@@ -76,17 +76,17 @@ pub const ALL: &[Kind] = kinds! {
     members::transfer,
 };
 
-/// One fault as it happens.
+/// The context of one fault while it is being injected.
 pub struct Blow {
     pub cluster: Rc<Cluster>,
     pub dice: Dice,
     pub lasts: Duration,
-    /// Whom it hits, if that is not left to the dice.
+    /// The machine to affect, or `None` to choose one at random.
     pub aim: Option<Rc<Machine>>,
 }
 
 impl Blow {
-    /// The leader more often than any other.
+    /// Chooses the machine to affect, favoring the leader.
     fn victim(&self) -> Rc<Machine> {
         let (hits_leader, anybody) = (self.dice.chance(0.4), self.dice.pick(&self.cluster.machines()));
         self.aim.clone().or_else(|| self.cluster.leader().filter(|_| hits_leader)).unwrap_or(anybody)
@@ -106,7 +106,8 @@ impl Blow {
         }
     }
 
-    /// As [`Self::last`], for a fault that must not cause an election. That is checked if no other fault has begun.
+    /// Like [`Self::announce_and_wait`], for a fault that must not cause an election. That is checked if no other fault
+    /// has started.
     async fn last_without_election(&self, what: impl Display) {
         let (weather, began) = (&self.cluster.weather, story::now());
         let term = || self.cluster.machines().iter().filter_map(|it| Some(it.status()?.term)).max();
@@ -119,7 +120,7 @@ impl Blow {
         }
     }
 
-    /// Tell what is so from now on, and wait until it is over.
+    /// Records the fault in the trace and waits for its duration.
     async fn last(&self, what: impl Display) {
         tell(format_args!("{what} for {:?}", self.lasts));
         tokio::time::sleep(self.lasts).await;

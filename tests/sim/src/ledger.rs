@@ -1,6 +1,6 @@
-//! The log as it was first applied, by whichever node. Nothing is ever compacted here.
+//! The ledger records every log entry as it was first applied by any node. It is never compacted.
 //!
-//! Each later application of an entry, by another node or after a restart, must be the same in all (C2).
+//! Every later application of an entry, on another node or after a restart, must have an identical result (C2).
 
 mod past;
 
@@ -15,41 +15,41 @@ use crate::story::{self, Time};
 use crate::verdict::{Verdict, ensure};
 use crate::world::BIRTH;
 
-/// How far log time may be ahead of the right time (T1). Most wall clocks are right at any moment.
+/// How far log time may be ahead of the true time (T1). A majority of wall clocks is always correct.
 const AHEAD: Time = Time::from_millis(100);
 
-/// See the module.
+/// The reference history of a run.
 #[derive(Default)]
 pub struct Ledger {
     /// By log index.
     pub entries: Vec<Entry>,
-    /// The newest one.
+    /// The latest membership.
     pub membership: Membership,
 }
 
 /// An entry of the log, and what it did.
 #[derive(Debug)]
 pub struct Entry {
-    /// When it was first applied. Nobody can have been told of it before.
+    /// When the entry was first applied. No client can have observed it earlier.
     pub at: Time,
     pub term: u64,
     /// `None` for the entries of Raft itself.
     pub command: Option<Command>,
     pub reply: Reply,
     pub change: Option<Arc<Change>>,
-    /// Of the state afterwards: log time, level, revision, and how far history is compacted.
+    /// The log time after the entry. The next three fields also describe the state after the entry.
     pub time: Timestamp,
     pub level: Level,
     pub revision: Revision,
     pub compacted: Revision,
-    /// The leases that live, which are in no change and no hash.
+    /// The live leases, which appear in neither the changes nor the state hash.
     pub leases: Vec<SessionId>,
     hash: u128,
     payload: EntryPayload,
 }
 
 impl Entry {
-    /// What it asks of a recipe, by itself or as a step of a claim.
+    /// The recipe operation in the entry, either on its own or as a step of a claim.
     pub fn operation(&self) -> Option<coracle_recipes::Operation> {
         let operation = match &self.command.as_ref()?.action {
             Action::One(operation) => operation,
@@ -62,9 +62,9 @@ impl Entry {
 }
 
 impl Ledger {
-    /// A node has applied an entry.
+    /// Records that a node applied an entry, or compares the result with the first application.
     pub fn note(&mut self, node: &str, entry: &types::Entry, reply: &Reply, store: &Store) -> Verdict {
-        let index = usize::try_from(entry.log_id.index).expect("lives are short");
+        let index = usize::try_from(entry.log_id.index).expect("runs are short");
         let term = entry.log_id.leader_id.term;
         if let Some(first) = self.entries.get(index) {
             let Entry { at, command, .. } = first;
@@ -95,7 +95,7 @@ impl Ledger {
             index == self.entries.len(),
             "C2",
             "",
-            "{node} applies entry {index}, and nobody the one before"
+            "{node} applies entry {index}, but no node has applied the previous entry"
         );
         let ahead = Time::from_millis(store.now().0.saturating_sub(BIRTH.0)).saturating_sub(story::now());
         ensure!(ahead < AHEAD, "T1", "", "log time is {ahead:?} ahead of most clocks at entry {index}");

@@ -1,7 +1,8 @@
-//! Whole clusters in one thread, each life from one seed (docs/internals/simulation.md).
+//! A deterministic simulator that runs a whole cluster in one thread from one seed (docs/internals/simulation.md).
 //!
-//! A [`Plan`] is drawn from the seed. [`live`] builds a `world`, starts a `cluster` of real nodes in it, and runs each
-//! `fault` and each `load` of the plan. Loads judge what their callers were told by the `ledger`.
+//! A [`Plan`] is generated from the seed. [`simulate`] builds a `world`, starts a `cluster` of real nodes in it, and
+//! runs each `fault` and each `load` (workload) of the plan. Workloads check their clients' responses against the
+//! `ledger`.
 
 mod client;
 mod cluster;

@@ -1,4 +1,5 @@
-//! One life: found a cluster, run faults and loads, let it recover, cut the power of all, and compare what is left.
+//! Executes one run: bootstraps a cluster, runs the faults and workloads, waits for recovery, cuts the power of all
+//! machines, and compares their state.
 
 use std::fmt::Write as _;
 use std::rc::Rc;
@@ -17,25 +18,25 @@ use crate::scene::Scene;
 use crate::story::{self, Line, Story, Time};
 use crate::verdict::{Verdict, Violation};
 
-/// For the faults, the operator's work among them; and once more for the loads to finish in the calm.
+/// The time limit for the faults, including membership changes. The workloads then get the same time to finish.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// For a request that has reached the leader to be applied.
+/// The time allowed for applying a request that has reached the leader.
 const APPLIED: Duration = Duration::from_millis(250);
 
-/// How a life went.
+/// The result of one run.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Life {
     pub(crate) lasted: Time,
     pub(crate) story: Story,
 }
 
-/// Run a life on this thread.
+/// Executes a run on this thread.
 #[must_use]
 pub fn live(plan: &Plan) -> Life {
     run(plan, false, course)
 }
 
-/// The same, and keep the lines of its story.
+/// Executes a run on this thread and keeps its trace.
 #[must_use]
 pub fn tell(plan: &Plan) -> Life {
     run(plan, true, course)
@@ -47,7 +48,7 @@ pub(crate) fn run<F: Future<Output = Verdict> + 'static>(
     course: impl FnOnce(Rc<Cluster>) -> F,
 ) -> Life {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.expect("timers need nothing of the system").block_on(async {
+    runtime.expect("a timer-only runtime needs no system resources").block_on(async {
         story::begin(is_told);
         let cluster = Cluster::found(plan.clone());
         let scheduler = &cluster.world.scheduler;
@@ -87,25 +88,26 @@ async fn course(cluster: Rc<Cluster>) -> Verdict {
         let strike = async move {
             sleep(fault.at.saturating_sub(story::now())).await;
             blow.cluster.weather.suffer((fault.kind.run)(&blow)).await;
-            // One that finds nothing to hit is over at once.
+            // A fault that finds no target ends immediately and is not counted.
             story::count(fault.kind.counted, (story::now() > fault.at).into());
             Ok(())
         };
         beside(strike.boxed_local())
     });
     let ended = timeout(PATIENCE, join_all(faults)).await;
-    ended.map_err(|_| cluster.stuck("M1", "a change of members comes to no end"))?;
+    ended.map_err(|_| cluster.stuck("M1", "a membership change did not complete"))?;
 
     story::tell("CALM", "", "the faults are over");
     cluster.recovers().await?;
-    // What was sent into a cut still belongs to that fault: a request may take effect long after its node has given it up.
+    // Packets sent during a partition are still part of that fault: a request may take effect long after its node
+    // abandoned it.
     sleep_until(cluster.world.network.last_arrival() + APPLIED).await;
     cluster.recovers().await?;
     cluster.weather.calm_down();
-    timeout(PATIENCE, loads).await.map_err(|_| cluster.stuck("C14", "the callers come to no end"))?;
+    timeout(PATIENCE, loads).await.map_err(|_| cluster.stuck("C14", "the clients did not finish"))?;
     cluster.has_one_state().await?;
 
-    story::tell("FAULT", "", "at last all machines lose power");
+    story::tell("FAULT", "", "finally, all machines lose power");
     for machine in cluster.machines() {
         machine.loss.set(Loss::Some);
         machine.hold_down();
@@ -121,7 +123,7 @@ impl Life {
         self.story.violation.as_ref()
     }
 
-    /// What happened, in order. Unless it is to be `whole`, calls about other keys and names than the violation are left out.
+    /// Formats the trace. Unless `is_whole` is set, calls about keys and names unrelated to the violation are omitted.
     #[must_use]
     pub fn story(&self, is_whole: bool) -> String {
         let subject = self.violation().map_or("", |violation| &violation.subject);
@@ -132,7 +134,9 @@ impl Life {
         }
         let _ = match self.violation() {
             Some(violation) => write!(text, "BROKEN {violation}"),
-            None => write!(text, "all holds after {:?}; digest {:016x}", self.lasted, self.story.digest),
+            None => {
+                write!(text, "all checks passed after {:?}; digest {:016x}", self.lasted, self.story.digest)
+            }
         };
         text
     }

@@ -1,7 +1,7 @@
-//! What callers do in a life, and how it is judged: one module a family.
+//! The workloads and their checks, with one module per resource type.
 //!
-//! A load runs its callers while the scene goes on, finishes in the calm what they have left, and then compares all that
-//! they were told with a plain model and with the ledger. Loads share a cluster and no names.
+//! A workload runs its clients during the faults and finishes its remaining work afterwards. It then compares all
+//! responses with a simple model and with the ledger. Workloads share a cluster but use distinct names.
 
 mod asking;
 mod barrier_queues;
@@ -29,7 +29,7 @@ use futures::future::LocalBoxFuture;
 use crate::scene::Scene;
 use crate::verdict::Verdict;
 
-/// See the module.
+/// A named workload.
 #[derive(Debug)]
 pub struct Load {
     pub name: &'static str,
@@ -51,7 +51,7 @@ pub const ALL: &[Load] = loads! {
     services,
     etcd,
 
-    // Claims and meetings.
+    // Claims, barriers and groups.
     locks,
     semaphores,
     elections,

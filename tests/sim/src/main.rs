@@ -1,4 +1,4 @@
-//! `cargo sim`: run lives, tell one, or show that each switchable bug is found.
+//! The `cargo sim` command: runs simulations, prints the trace of one seed, or runs the mutation check.
 
 use std::io::Write as _;
 use std::num::NonZeroUsize;
@@ -16,46 +16,46 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const PROGRESS: Duration = Duration::from_secs(10);
 
-/// Simulated lives of Coracle clusters. Exits with 1 if a rule is broken.
+/// Deterministic simulation of Coracle clusters. Exits with 1 if a rule is violated.
 #[derive(Parser)]
 #[command(bin_name = "cargo sim")]
 enum Command {
-    /// Run lives until one breaks a rule, and tell its story
+    /// Run simulations until one violates a rule, then print its trace
     Run(Run),
-    /// Tell the story of one seed, shortened if it breaks a rule
+    /// Print the trace of one seed, minimized if it violates a rule
     Tell {
         seed: u64,
-        /// Leave nothing out
+        /// Print the full trace without minimizing it
         #[arg(long)]
         whole: bool,
         #[command(flatten)]
         wishes: Wishes,
     },
-    /// Switch each bug on in turn, and run lives until it is found
-    Teeth {
-        /// Fail if a bug is not found in so many lives
+    /// Inject each known bug in turn and check that the simulator detects it
+    Mutations {
+        /// Fail if a bug is not detected within this many runs
         #[arg(long, default_value_t = 1000)]
-        lives: u64,
+        runs: u64,
     },
 }
 
 #[derive(Args)]
 struct Run {
-    /// The first seed [default: a new one]
+    /// The first seed [default: random]
     #[arg(long)]
     from: Option<u64>,
-    /// Stop after so many lives
+    /// Stop after this many runs
     #[arg(long)]
-    lives: Option<u64>,
-    /// Stop after so long, such as 10m
+    runs: Option<u64>,
+    /// Stop after this duration, such as 10m
     #[arg(long = "for")]
     time: Option<Span>,
     #[arg(long, default_value_t = cores())]
     threads: NonZeroUsize,
-    /// Go on after a violation, and tell no story
+    /// Continue after a violation, and print no trace
     #[arg(long)]
     keep_going: bool,
-    /// Run each life twice, and demand the same bytes
+    /// Run each seed twice and require identical results
     #[arg(long)]
     twice: bool,
     #[command(flatten)]
@@ -70,14 +70,14 @@ fn main() -> ExitCode {
     let holds = match Command::parse() {
         Command::Run(options) => run(&options),
         Command::Tell { seed, whole, wishes } => print_story(Plan::draw(seed, &wishes), whole),
-        Command::Teeth { lives } => teeth(lives),
+        Command::Mutations { runs } => check_mutations(runs),
     };
     if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn run(options: &Run) -> bool {
     let from = options.from.unwrap_or_else(|| rand::random::<u32>().into());
-    let seeds = from..from.saturating_add(options.lives.unwrap_or(u64::MAX));
+    let seeds = from..from.saturating_add(options.runs.unwrap_or(u64::MAX));
     let threads = options.threads.get();
     println!("seeds from {from}, threads: {threads}");
     let (began, mut said) = (Instant::now(), Instant::now());
@@ -96,9 +96,7 @@ fn run(options: &Run) -> bool {
     totals.counts.iter().for_each(|(what, count)| println!("{count:>10} {what}"));
     print_rate(&totals, began);
     if let Some(seed) = totals.violations.keys().next().filter(|_| !options.keep_going) {
-        println!(
-            "\nshortening seed {seed}; `cargo sim tell {seed}` with the same options tells this again\n"
-        );
+        println!("\nminimizing seed {seed}; `cargo sim tell {seed}` with the same options reproduces this\n");
         print_story(Plan::draw(*seed, &options.wishes), false);
     }
     totals.violations.is_empty()
@@ -108,32 +106,32 @@ fn print_rate(Totals { lives, simulated, violations, .. }: &Totals, began: Insta
     let (simulated, real) = (simulated.as_secs_f64(), began.elapsed().as_secs_f64());
     let (broken, rate) = (violations.len(), simulated / real);
     println!(
-        "{lives} lives, {broken} broken, {simulated:.0} simulated seconds in {real:.0}: {rate:.0} a second"
+        "{lives} runs, {broken} failed, {simulated:.0} simulated seconds in {real:.0} s ({rate:.0}x real time)"
     );
 }
 
 fn print_story(plan: Plan, is_whole: bool) -> bool {
     let plan = if is_whole { plan } else { shorten(plan) };
     let life = tell(&plan);
-    // Whoever pipes it into `head` has read enough.
+    // Ignore a closed pipe, as with `head`.
     let _ = writeln!(std::io::stdout(), "{plan}\n{}", life.story(is_whole));
     life.violation().is_none()
 }
 
-fn teeth(lives: u64) -> bool {
+fn check_mutations(runs: u64) -> bool {
     let is_found = |flaw: &&Flaw| {
         let mut wishes = Wishes::default();
         wishes.flaw = Some(**flaw);
         let search =
-            Search { seeds: 1..lives.saturating_add(1), wishes, threads: cores().get(), is_twice: false };
+            Search { seeds: 1..runs.saturating_add(1), wishes, threads: cores().get(), is_twice: false };
         let first = search.run(|_, totals| stop_if(!totals.violations.is_empty())).violations.pop_first();
         let Some((seed, violation)) = first else {
-            println!("{flaw:?}: NOT FOUND in {lives} lives");
+            println!("{flaw:?}: NOT FOUND in {runs} runs");
             return false;
         };
         let is_its_own = live(&Plan::draw(seed, &Wishes::default())).violation().is_none();
-        let but = if is_its_own { "" } else { ", BUT IS BROKEN WITHOUT IT, TOO" };
-        println!("{flaw:?}: seed {seed} breaks {}{but}", violation.rule);
+        let but = if is_its_own { "" } else { ", BUT ALSO FAILS WITHOUT THE BUG" };
+        println!("{flaw:?}: seed {seed} violates {}{but}", violation.rule);
         is_its_own
     };
     Flaw::ALL.iter().filter(is_found).count() == Flaw::ALL.len()

@@ -1,6 +1,7 @@
-//! What a life is to be: the cluster, its settings, the loads and the faults, all drawn from the seed.
+//! Generates the plan of a run from its seed: the cluster, its settings, the workloads and the faults.
 //!
-//! Each life has only some kinds of fault and some loads, and so much of each. That finds more than a little of everything.
+//! Each run uses only a few fault kinds and workloads, but uses them heavily. That finds more bugs than a little of
+//! everything.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,46 +14,46 @@ use crate::fault::{self, Kind};
 use crate::load::{self, Load};
 use crate::story::Time;
 
-/// Faults begin within so many milliseconds.
+/// Faults start within this many milliseconds of the start of the run.
 const STORM: u64 = 14_000;
 
-/// What is not left to the seed.
+/// Options that override what the seed would choose.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Wishes {
-    /// Only these loads
+    /// Run only these workloads
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| named(load::ALL, name, |it| it.name.into()))]
     pub(crate) loads: Vec<&'static Load>,
-    /// Only these kinds of fault, and the upgrade of a cluster that begins with an older build
+    /// Inject only these fault kinds. A cluster that starts on an older build is still upgraded
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| named(fault::ALL, name, |it| it.name.into()))]
     pub(crate) faults: Vec<&'static Kind>,
-    /// Switch this bug on
+    /// Inject this bug
     #[arg(long, value_parser = |name: &str| named(Flaw::ALL, name, |it| format!("{it:?}")).copied())]
     pub flaw: Option<Flaw>,
 }
 
 fn named<T>(all: &'static [T], name: &str, name_of: impl Fn(&T) -> String) -> Result<&'static T, String> {
     let names = || all.iter().map(&name_of).collect::<Vec<_>>().join(", ");
-    all.iter().find(|it| name_of(it) == name).ok_or_else(|| format!("choose among {}", names()))
+    all.iter().find(|it| name_of(it) == name).ok_or_else(|| format!("expected one of: {}", names()))
 }
 
-/// See the module.
+/// Everything that determines a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub(crate) seed: u64,
-    /// The seed of what is small: latencies, the order of tasks, what nodes draw.
+    /// The seed for latencies, task order and the nodes' own random numbers.
     pub(crate) luck: u64,
     pub(crate) founders: usize,
-    /// The highest level that the founders' build knows.
+    /// The highest feature level that the initial members' build supports.
     pub(crate) build: Level,
     pub(crate) setup: Setup,
     pub(crate) loads: Vec<&'static Load>,
     pub(crate) has_few_callers: bool,
-    /// In the order of their beginnings.
+    /// Sorted by start time.
     pub(crate) faults: Vec<Fault>,
     pub(crate) flaw: Option<Flaw>,
 }
 
-/// A fault to come.
+/// A scheduled fault.
 #[derive(Debug, Clone)]
 pub struct Fault {
     pub kind: &'static Kind,
@@ -61,7 +62,7 @@ pub struct Fault {
     pub seed: u64,
 }
 
-/// Hardware and settings. Sizes are small, so that seconds bring the checkpoints, snapshots and compactions of days.
+/// Hardware and node settings. Sizes are small so that checkpoints, snapshots and compactions occur within seconds.
 #[derive(Debug, Clone)]
 pub struct Setup {
     pub network_millis: u64,
@@ -92,7 +93,7 @@ impl Plan {
         let kinds =
             some(&dice, fault::ALL.iter().filter(|kind| !is_upgrade(kind)), dice.draw(2..=8), &wishes.faults);
         let upgrade = fault::ALL.iter().find(is_upgrade).filter(|_| build < Level::NEWEST);
-        // Some clusters are hit while they are founded; others have a quiet time first.
+        // Some clusters get faults during bootstrap; others have a quiet period first.
         let first = dice.pick(&[0, 2000, 2000, 6000]);
         let mut at = Time::ZERO;
         let kinds = (0..dice.draw(3..=12)).map(|_| dice.pick(&kinds)).chain(upgrade);
@@ -124,7 +125,7 @@ impl Plan {
     }
 }
 
-/// So many of all, unless some are wished for.
+/// Picks `count` random items, or returns `wished` if it is not empty.
 fn some<T: Clone>(dice: &Dice, all: impl Iterator<Item = T>, count: usize, wished: &[T]) -> Vec<T> {
     let mut all: Vec<T> = all.collect();
     while all.len() > count {
@@ -138,7 +139,7 @@ impl fmt::Display for Plan {
         let Self { seed, founders, build, setup, .. } = self;
         let loads: Vec<_> = self.loads.iter().map(|load| load.name).collect();
         let faults: Vec<_> = self.faults.iter().map(|fault| fault.kind.name).collect();
-        writeln!(f, "seed {seed}: {founders} founders of level {}, {setup:?}", build.0)?;
+        writeln!(f, "seed {seed}: {founders} initial members at feature level {}, {setup:?}", build.0)?;
         write!(f, "loads: [{}], faults: [{}]", loads.join(" "), faults.join(" "))
     }
 }

@@ -1,4 +1,4 @@
-//! What a load has of a life: callers, the times of trouble and of calm, the ledger.
+//! The interface between a workload and its run: clients, the fault phase, and the ledger.
 
 use std::cell::Ref;
 use std::ops::RangeInclusive;
@@ -13,7 +13,7 @@ use crate::ledger::Ledger;
 use crate::story::{self, Time};
 use crate::verdict::Violation;
 
-/// See the module.
+/// The context passed to a workload.
 pub struct Scene {
     pub dice: Dice,
     cluster: Rc<Cluster>,
@@ -24,12 +24,12 @@ impl Scene {
         Self { dice: Dice::new(cluster.plan.seed).of(load), cluster }
     }
 
-    /// A caller. Its name is nobody else's in this load.
+    /// Creates a client. The name must be unique within the workload.
     pub fn client(&self, name: &str) -> Client {
         Client::new(self.cluster.clone(), name, self.dice.of(name))
     }
 
-    /// Run some callers side by side, called `role1`, `role2` and so on. A shortened life has the fewest.
+    /// Runs clients concurrently, named `role1`, `role2` and so on. A minimized run uses the lowest count.
     pub async fn callers<T>(
         &self,
         role: &str,
@@ -41,7 +41,7 @@ impl Scene {
         join_all((1..=count).map(|n| work(self.client(&format!("{role}{n}"))))).await
     }
 
-    /// The same for callers that judge each answer as it comes. The life ends with the first violation.
+    /// Like [`Self::callers`], for clients that check each response as it arrives. The run ends at the first violation.
     pub async fn judges<T>(
         &self,
         role: &str,
@@ -53,28 +53,28 @@ impl Scene {
         self.callers(role, count, judge).await.into_iter().collect()
     }
 
-    /// Whether callers shall begin something new: through all faults, and for a little of the calm.
+    /// Whether clients should start new work. This is true during the faults and briefly afterwards.
     pub fn goes_on(&self) -> bool {
         self.cluster.weather.goes_on()
     }
 
-    /// Until the faults are over for good and every member has taken a write.
+    /// Waits until all faults have ended and every member has accepted a write.
     pub async fn calm(&self) {
         until(|| self.cluster.weather.is_calm()).await;
     }
 
-    /// Whether the cluster was whole from one time to the other, so that promises of promptness hold.
+    /// Whether the cluster was healthy throughout the interval, so that latency guarantees apply.
     pub fn was_quiet(&self, from: Time, to: Time) -> bool {
         self.cluster.weather.was_quiet(from, to)
     }
 
-    /// Never across an await.
+    /// Borrows the ledger. Do not hold the borrow across an await.
     pub fn ledger(&self) -> Ref<'_, Ledger> {
         self.cluster.world.ledger.borrow()
     }
 
-    /// Something was achieved, such as "locks: granted after a wait".
-    #[expect(clippy::unused_self, reason = "loads know their scene, and not the story")]
+    /// Increments a coverage counter, such as "locks: granted after a wait".
+    #[expect(clippy::unused_self, reason = "workloads use their context, not the trace module")]
     pub fn count(&self, what: &'static str) {
         story::count(what, 1);
     }

@@ -1,4 +1,5 @@
-//! What lives have found, step by step: a seed tells another story after each change, and these stay the same.
+//! Scripted regression tests for bugs that the simulator found. Unlike a seed, a script is stable across source
+//! changes.
 
 mod gone;
 mod slow;
@@ -21,18 +22,18 @@ use crate::plan::{Plan, Wishes};
 use crate::verdict::{Verdict, ensure};
 use crate::world::Harm;
 
-/// Run a script on a cluster that has come together.
+/// Runs a script on a new cluster once it is healthy.
 pub fn script(founders: usize, steps: impl AsyncFnOnce(Rc<Cluster>) -> Verdict + 'static) {
     let plan = Plan { founders, build: Level::NEWEST, ..Plan::draw(0, &Wishes::default()) };
     let life = crate::life::run(&plan, true, async |cluster| {
         cluster.recovers().await?;
         let ended = timeout(Duration::from_mins(1), steps(cluster.clone())).await;
-        ended.map_err(|_| cluster.stuck("C14", "the script comes to no end"))?
+        ended.map_err(|_| cluster.stuck("C14", "the script did not finish"))?
     });
     assert!(life.violation().is_none(), "{}", life.story(true));
 }
 
-/// Without that, a member on an older directory was let in, and voted acknowledged writes away.
+/// Regression: a member on an outdated directory was admitted, and its vote caused acknowledged writes to be lost.
 #[test]
 fn what_peers_have_acknowledged_outlasts_a_power_cut() {
     script(3, async |cluster| {
@@ -46,7 +47,8 @@ fn what_peers_have_acknowledged_outlasts_a_power_cut() {
     });
 }
 
-/// It was refused once. Started again, it did not wait until the members asked again, and founded a second cluster.
+/// Regression: the node was rejected once. After a restart it did not wait to be contacted again, and bootstrapped a
+/// second cluster.
 #[test]
 fn a_first_machine_that_lost_its_disk_founds_nothing_however_often_it_starts() {
     script(1, async |cluster| {
@@ -66,7 +68,8 @@ fn a_first_machine_that_lost_its_disk_founds_nothing_however_often_it_starts() {
     });
 }
 
-/// It waited for its own entry about the move, which only the others could have told it of, and they did not find it.
+/// Regression: the member waited for its own address change entry. Only its peers could confirm that entry, and they
+/// could not reach it.
 #[test]
 fn a_member_that_moved_and_led_for_a_moment_says_where_it_is() {
     script(3, async |cluster| {
@@ -89,7 +92,8 @@ fn a_member_that_moved_and_led_for_a_moment_says_where_it_is() {
     });
 }
 
-/// After a restart it took the founders that had left for peers: it dialled them for ever, and waited for them to miss it.
+/// Regression: after a restart, the member treated removed initial members as peers. It dialed them forever and waited
+/// for them to notice its absence.
 #[test]
 fn the_last_member_forgets_the_others_and_can_move() {
     script(2, async |cluster| {
@@ -107,7 +111,8 @@ fn the_last_member_forgets_the_others_and_can_move() {
     });
 }
 
-/// Restarted before its own log had the new address, it told the old one again, and the others went back to that.
+/// Regression: a member that restarted before its log had its new address announced the old one, and its peers reverted
+/// to it.
 #[test]
 fn a_restart_takes_no_move_back() {
     script(3, async |cluster| {
@@ -139,7 +144,7 @@ fn a_restart_takes_no_move_back() {
     });
 }
 
-/// The URL of an earlier run outranked that of a restart whose clock was behind, and stayed for ever.
+/// Regression: the URL from an earlier start permanently overrode the URL from a restart whose clock was behind.
 #[test]
 fn a_restart_corrects_the_client_url_of_an_earlier_run() {
     script(3, async |cluster| {
@@ -165,10 +170,10 @@ fn a_restart_corrects_the_client_url_of_an_earlier_run() {
     });
 }
 
-/// A stream ended its wait only when it had nothing else to do.
+/// Regression: a stream's wait timed out only when the stream was idle.
 #[test]
 fn the_wait_of_a_busy_stream_ends_in_time() {
-    /// Never granted, and always something to look at.
+    /// A claim that is never granted and always has a change to process.
     struct Busy;
 
     impl Held for Busy {

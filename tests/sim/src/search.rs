@@ -1,4 +1,4 @@
-//! Many lives, on many threads.
+//! Executes many runs on multiple threads.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -14,16 +14,16 @@ use crate::verdict::Violation;
 /// Futures of a build without optimisation are large.
 const STACK: usize = 32 << 20;
 
-/// Which lives to run.
+/// The seeds to run, and how to run them.
 pub struct Search {
     pub seeds: Range<u64>,
     pub wishes: Wishes,
     pub threads: usize,
-    /// Run each twice, and demand the same bytes.
+    /// Run each seed twice and require identical results.
     pub is_twice: bool,
 }
 
-/// What the lives so far add up to.
+/// The accumulated results of the runs so far.
 #[derive(Debug, Default)]
 pub struct Totals {
     pub lives: u64,
@@ -34,11 +34,11 @@ pub struct Totals {
 }
 
 impl Search {
-    /// Run until the seeds are used up or `progress`, which hears of each life, says so. Lives under way are finished: so
-    /// the lowest failing seed does not depend on the threads.
+    /// Runs until the seeds are exhausted or `progress`, which is called after each run, breaks. Runs in progress are
+    /// completed, so the lowest failing seed does not depend on the number of threads.
     ///
     /// # Panics
-    /// If the system gives no thread.
+    /// If a thread cannot be spawned.
     pub fn run(&self, mut progress: impl FnMut(u64, &Totals) -> ControlFlow<()>) -> Totals {
         let (seeds, is_over) = (Mutex::new(self.seeds.clone()), AtomicBool::new(false));
         let next = || if is_over.load(Ordering::Relaxed) { None } else { seeds.lock().unwrap().next() };

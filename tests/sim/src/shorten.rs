@@ -1,7 +1,7 @@
-//! A failing life without what it does not need.
+//! Minimizes a failing run.
 //!
-//! Whatever is left out moves everything after it by a little, and a race may then go the other way. So each shorter plan
-//! gets several tries with other luck.
+//! Removing anything shifts the timing of later events, which can change the outcome of a race. Each smaller plan is
+//! therefore tried with several timing seeds.
 
 use crate::life::live;
 use crate::plan::Plan;
@@ -9,7 +9,7 @@ use crate::story::Time;
 
 const TRIES: u64 = 4;
 
-/// A plan that breaks the same rule with as few loads, callers and faults as were found to do.
+/// Returns the smallest plan found, in workloads, clients and faults, that still violates the same rule.
 #[must_use]
 pub fn shorten(mut plan: Plan) -> Plan {
     let broken = |plan: &Plan| live(plan).violation().map(|violation| violation.rule);

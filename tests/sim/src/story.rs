@@ -1,6 +1,6 @@
-//! The story of the life that this thread runs: what happened in order, what was counted, and what broke first.
+//! The trace of the run on this thread: its events in order, its counters, and its first violation.
 //!
-//! It belongs to the thread because the nodes' log lines and panics arrive there.
+//! The trace is thread-local because the nodes' log lines and panics arrive on that thread.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,26 +18,26 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::verdict::Violation;
 use crate::world::Process;
 
-/// Simulated time since the life began.
+/// Simulated time since the start of the run.
 pub type Time = Duration;
 
-/// See the module.
+/// Everything recorded about one run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Story {
-    /// `None` if nobody is going to read them.
+    /// `None` if lines are not being recorded.
     pub lines: Option<Vec<Line>>,
     pub counts: BTreeMap<&'static str, u64>,
-    /// Of all bytes between peers, with their times, and of the disks at the end.
+    /// A hash of all peer traffic with its timing, and of the final disk contents.
     pub digest: u64,
     pub violation: Option<Violation>,
 }
 
-/// One thing that happened.
+/// One event in the trace.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Line {
     pub at: Time,
     pub who: String,
-    /// The key or name of a call; nothing for what concerns the cluster.
+    /// The key or name that a call concerns. Empty for cluster events.
     pub subject: String,
     pub what: String,
 }
@@ -61,7 +61,7 @@ pub fn begin(is_told: bool) {
 }
 
 pub fn end() -> Story {
-    CURRENT.take().expect("a story has begun").1
+    CURRENT.take().expect("a trace was started").1
 }
 
 fn with<T>(change: impl FnOnce(&mut Story) -> T) -> Option<T> {
@@ -97,7 +97,7 @@ pub fn digest(bytes: &[u8]) {
     with(|story| story.digest = xxh3_64_with_seed(bytes, story.digest ^ time));
 }
 
-/// The life ends with the first of these.
+/// Records a violation. The first one ends the run.
 pub fn broken(violation: Violation) {
     with(|story| _ = story.violation.get_or_insert(violation));
 }
@@ -106,11 +106,11 @@ pub fn is_broken() -> bool {
     with(|story| story.violation.is_some()) == Some(true)
 }
 
-/// Take in what nodes log, and panics, also those that a node catches.
+/// Captures the nodes' log lines and panics, including panics that a node catches.
 fn listen() {
     let ours = Targets::new().with_target("coracle", Level::INFO).with_target("openraft", Level::ERROR);
     tracing::subscriber::set_global_default(tracing_subscriber::registry().with(ours).with(Logged))
-        .expect("nobody else takes the log");
+        .expect("no other tracing subscriber is installed");
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match with(|_| ()) {
         Some(()) => broken(Violation::new("panic", "", panic)),

@@ -1,4 +1,4 @@
-//! What a check says.
+//! The result type of the simulator's checks.
 
 use std::fmt;
 
@@ -6,12 +6,12 @@ use crate::ledger::Entry;
 
 pub type Verdict = Result<(), Violation>;
 
-/// A broken promise.
+/// A violation of a documented guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The letters of a rule in docs/concepts/consistency-and-guarantees.md.
+    /// The ID of a rule in docs/concepts/consistency-and-guarantees.md.
     pub rule: &'static str,
-    /// The key or name that it is about, or nothing. The story leaves out calls about others.
+    /// The key or name concerned, or empty. The trace omits calls about other subjects.
     pub subject: String,
     pub what: String,
 }
@@ -21,7 +21,7 @@ impl Violation {
         Self { rule, subject: subject.to_string(), what: what.to_string() }
     }
 
-    /// The same, with the entry that shows it.
+    /// Adds the time and revision of the entry that shows the violation.
     pub(crate) fn during(self, entry: &Entry) -> Self {
         Self { what: format!("at {:?}, revision {}: {}", entry.at, entry.revision, self.what), ..self }
     }

@@ -1,4 +1,4 @@
-//! What stands in for machines: processes, their tasks, and the network between them. Disks are `SimDisk` of `core/raft`.
+//! The simulated environment: processes, their tasks and the network. Disks are `SimDisk` from `core/raft`.
 
 mod network;
 mod process;
@@ -14,11 +14,11 @@ pub use scheduler::Scheduler;
 
 use crate::ledger::Ledger;
 
-/// What all processes of a life share.
+/// The state shared by all processes of a run.
 pub struct World {
     pub scheduler: Scheduler,
     pub network: Network,
     pub ledger: RefCell<Ledger>,
-    /// The bug that is switched on.
+    /// The injected bug, if any.
     pub flaw: Option<Flaw>,
 }

@@ -1,4 +1,5 @@
-//! A handful of lives, with the debug assertions of all crates on. `.ci/run` has more, and all the teeth.
+//! Performs a few simulation runs with debug assertions enabled in all crates. `.ci/run` performs more, and the
+//! mutation check.
 
 use std::ops::ControlFlow;
 use std::process::Command;
@@ -16,21 +17,21 @@ fn sim(arguments: &str) -> (Option<i32>, String) {
 fn break_no_rule() {
     let search = Search { seeds: 1..5, wishes: Wishes::default(), threads: 2, is_twice: false };
     let totals = search.run(|_, _| ControlFlow::Continue(()));
-    assert!(totals.violations.is_empty(), "`cargo sim tell SEED` says more: {:#?}", totals.violations);
+    assert!(totals.violations.is_empty(), "`cargo sim tell SEED` prints the trace: {:#?}", totals.violations);
     assert!(totals.lives == 4 && totals.counts["entries"] > 300, "{totals:?}");
 }
 
 #[test]
 fn one_seed_gives_the_same_bytes_in_another_process() {
     let (code, story) = sim("tell 13 --whole");
-    assert!(code == Some(0) && story.contains(" is told ") && story.contains("digest"), "{story}");
+    assert!(code == Some(0) && story.contains(" receives ") && story.contains("digest"), "{story}");
     assert!(sim("tell 13 --whole").1 == story);
 }
 
 #[test]
 fn a_broken_rule_is_told_without_what_it_does_not_need() {
     let (code, story) =
-        sim("run --from 1 --lives 20 --threads 1 --flaw GuardTakesOldToken --loads locks,counters");
+        sim("run --from 1 --runs 20 --threads 1 --flaw GuardTakesOldToken --loads locks,counters");
     assert!(code == Some(1) && story.contains("\nBROKEN L5 "), "{story}");
     assert!(story.contains("loads: [locks], faults: []"), "{story}");
 }

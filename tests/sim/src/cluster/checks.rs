@@ -1,4 +1,4 @@
-//! What must hold of the cluster whatever its callers do: one leader a term, recovery without help, one state.
+//! Checks the invariants that hold for every workload: one leader per term, unaided recovery, and identical state.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Cluster, Machine};
 use crate::verdict::{Verdict, Violation, ensure};
 
-/// How long a cluster may take to come together when nothing is in its way any more.
+/// How long a cluster may take to recover after all faults have ended.
 const RECOVERY: Duration = Duration::from_secs(10);
 const AGAIN: Duration = Duration::from_millis(50);
 
 impl Cluster {
-    /// C13, for as long as it holds.
+    /// Checks C13 (one leader per term) continuously. Returns only on a violation.
     pub async fn has_one_leader_a_term(&self) -> Verdict {
         loop {
             for status in self.machines().iter().filter_map(|machine| machine.status()) {
@@ -55,7 +55,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// C14: a write and a read go through each member, and no change of members is left half-way.
+    /// C14: every member serves a write and a read, and no membership change is incomplete.
     pub async fn recovers(&self) -> Verdict {
         let whole = async {
             loop {
@@ -100,7 +100,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Something does not come to pass: with where each node stands.
+    /// Builds a violation for a lack of progress, including the status of each node.
     pub fn stuck(&self, rule: &'static str, what: &str) -> Violation {
         let mut what = what.to_owned();
         for machine in self.machines() {

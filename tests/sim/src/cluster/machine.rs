@@ -1,6 +1,7 @@
-//! A machine that runs a node, and starts it again when it ends, as systemd would.
+//! A machine that runs a node and restarts it when it exits, as systemd would.
 //!
-//! This stands in for `server/process`. A node that ends or refuses to start without a fault to excuse it breaks C14.
+//! This replaces `server/process`. A node that exits or fails to start violates C14 unless an injected fault explains
+//! it.
 
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
@@ -28,26 +29,26 @@ use crate::world::{Host, Process};
 pub const DATA: &str = "/data";
 const PEER_PORT: u16 = 7071;
 
-/// See the module.
+/// A simulated host and the supervisor of its node.
 pub struct Machine {
-    /// What the node is called: as the host, unless it runs on a copy of another's directory.
+    /// The node's name. It equals the host's name unless the node runs on a copy of another node's directory.
     pub name: String,
     pub host: Rc<Host>,
-    /// `None`: it joins.
+    /// How the node starts, or `None` if it joins an existing cluster.
     pub start: Option<Start>,
-    /// What the next end of its process does to what was not synced.
+    /// How much unsynced data is lost when the process next ends.
     pub loss: Cell<Loss>,
     /// `--hold-level`, from its next start on.
     pub holds_level: Cell<bool>,
     /// `--heartbeat-interval` and `--election-timeout`, from its next start on.
     pub timing: Cell<Timing>,
-    /// Faults under way that may end its node.
+    /// The number of active faults that may cause the node to exit.
     excuses: Cell<u32>,
-    /// One of them has met the process that runs now.
+    /// Whether such a fault has affected the current process.
     is_excused: Cell<bool>,
-    /// Faults under way that keep it from starting.
+    /// The number of active faults that prevent the node from starting.
     held_down: Cell<u32>,
-    /// Whether the port for callers is open.
+    /// Whether the client port is open.
     listens: Cell<bool>,
     process: RefCell<Option<Rc<Process>>>,
     /// Owned by the process.
@@ -90,7 +91,7 @@ impl Machine {
         self.process.borrow().clone().filter(|process| !process.is_dead())
     }
 
-    /// Look into its node from outside, if that runs.
+    /// Inspects the node from outside its process. Returns `None` if it is not running.
     pub fn look<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
         self.serving.borrow().upgrade().map(|serving| look(&serving.0))
     }
@@ -110,7 +111,7 @@ impl Machine {
         })
     }
 
-    /// Start any task there, with the node itself.
+    /// Starts a task in the node's process, with direct access to the node.
     pub fn operate<T: 'static>(
         &self,
         work: impl AsyncFnOnce(Node, App) -> T + 'static,
@@ -122,7 +123,7 @@ impl Machine {
         }
     }
 
-    /// Kill its process, and start none before [`Self::let_up`].
+    /// Kills the process and prevents a restart until [`Self::allow_start`].
     pub fn hold_down(&self) {
         self.held_down.update(|faults| faults + 1);
         self.end_process();
@@ -139,7 +140,7 @@ impl Machine {
         self.disk().restart(self.loss.replace(Loss::Nothing));
     }
 
-    /// What the program does on SIGTERM, up to its exit.
+    /// Performs the graceful shutdown that the real server performs on SIGTERM.
     pub async fn drain(self: &Rc<Self>) {
         let machine = self.clone();
         let stop = async move |node: Node, app: App| {
@@ -153,7 +154,7 @@ impl Machine {
         let _ = timeout(Duration::from_secs(10), self.operate(stop)).await;
     }
 
-    /// During this its node may stop by itself, or refuse to start.
+    /// Runs a fault during which the node may exit or fail to start.
     pub async fn excused(&self, fault: impl Future<Output = ()>) {
         self.excuses.update(|faults| faults + 1);
         self.is_excused.set(true);
@@ -185,7 +186,7 @@ impl Machine {
                         story::broken(Violation::new(
                             "C14",
                             "",
-                            format!("{name} exits for no fault: {reason}"),
+                            format!("{name} exited without an injected fault: {reason}"),
                         ));
                     }
                     sleep(Duration::from_millis(500)).await;
@@ -198,7 +199,7 @@ impl Machine {
         }
     }
 
-    /// The program. Answers why it has ended.
+    /// Runs the server and returns the reason why it exited.
     async fn serve(self: Rc<Self>, cluster: Rc<Cluster>) -> String {
         let node = match self.start_node(&cluster).await {
             Ok(node) => node,
@@ -223,7 +224,7 @@ impl Machine {
         Node::start(options, || Box::new(Recipes)).await.map_err(|error| error.to_string())
     }
 
-    /// `--join`: ask one node after the other until it is admitted.
+    /// Imitates `--join`: requests admission from random nodes until one grants it.
     async fn admitted(&self, cluster: &Cluster) -> Result<Start, String> {
         let key = Key::of(Path::new(DATA)).map_err(|error| error.to_string())?.public();
         let patience = Duration::from_secs(5);
@@ -244,7 +245,7 @@ impl Machine {
     }
 }
 
-/// Counts what a node has been through, however it ends.
+/// Adds a node's statistics to the run's counters when dropped, however the node ends.
 struct Counted(Node);
 
 impl Drop for Counted {

@@ -1,4 +1,4 @@
-//! When there is trouble and when calm, and what the way between callers and nodes is like.
+//! Tracks when faults are active and when the cluster is healthy, and models the latency between clients and nodes.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -8,19 +8,19 @@ use tokio::time::Instant;
 use crate::dice::Dice;
 use crate::story::{self, Time};
 
-/// For so long callers go on in the calm.
+/// How long clients keep running after the faults have ended.
 const AFTERWARDS: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The fault and health history of a run.
 pub struct Weather {
     dice: Dice,
-    /// Until then some requests and answers take seconds.
+    /// Until this time, some requests and responses are delayed by seconds.
     pub callers_suffer: Cell<Instant>,
-    /// How many are under way.
+    /// The number of active faults.
     pub faults: Cell<u32>,
-    /// How many have begun.
+    /// The number of faults that have started.
     pub faults_begun: Cell<u32>,
-    /// From when to when the cluster was whole. The last may have no end yet.
+    /// The intervals in which the cluster was healthy. The last one may still be open.
     quiet: RefCell<Vec<(Time, Time)>>,
     calm_since: Cell<Option<Time>>,
 }
@@ -31,14 +31,14 @@ impl Weather {
         Self { dice, callers_suffer: Cell::new(Instant::now()), faults, faults_begun, quiet, calm_since }
     }
 
-    /// How long a request, an answer or a hang-up is on its way.
+    /// Generates the transit time of a request, a response or a disconnect.
     pub fn way(&self) -> Duration {
         let left = self.callers_suffer.get() - Instant::now();
         let is_held_up = !left.is_zero() && self.dice.chance(0.2);
         if is_held_up { self.dice.millis(0..=3000).min(left) } else { self.dice.millis(1..=2) }
     }
 
-    /// The cluster is whole from now on.
+    /// Records that the cluster is healthy from now on.
     pub fn clear_up(&self) {
         self.quiet.borrow_mut().push((story::now(), Time::MAX));
     }
@@ -58,7 +58,7 @@ impl Weather {
         self.quiet.borrow().iter().any(|(begin, end)| *begin <= from && to < *end)
     }
 
-    /// The cluster is whole for good.
+    /// Records that the cluster is healthy and that no more faults will follow.
     pub fn calm_down(&self) {
         self.clear_up();
         self.calm_since.set(Some(story::now()));

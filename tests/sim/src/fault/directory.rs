@@ -1,7 +1,8 @@
-//! A member on a data directory that is not its own of today. It must do no harm until the operator has replaced it.
+//! Faults that start a member on an empty, outdated or copied data directory. The member must do no harm until the
+//! operator replaces it.
 //!
-//! Such a directory is known by what the others remember of its member (ADR 0017), so these faults wait until all
-//! of them have written down more than the directory holds.
+//! Peers detect such a directory from what they have recorded about the member (ADR 0017), so these faults wait until
+//! every peer has recorded a higher log index than the directory contains.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -16,11 +17,12 @@ use crate::cluster::{Cluster, DATA, Machine, until};
 use crate::story;
 
 impl Blow {
-    /// A member of three or more, and an outdated disk for it: a copy of its own, or else an empty one.
+    /// Picks a member of a cluster of three or more, and prepares an outdated disk for it: a copy of its own, or an
+    /// empty one.
     async fn outdated(&self, is_copy: bool) -> Option<(Rc<Machine>, SimDisk)> {
         let victim = self.victim();
         let (status, others) = (victim.status()?, self.others(&victim));
-        // With an empty disk, who has founded alone does so again unless a member reaches it in time.
+        // On an empty disk, a node that bootstrapped alone bootstraps again unless a member reaches it in time.
         let would_found = !is_copy && self.cluster.plan.founders == 1 && victim.start.is_some();
         if others.len() < 2 || would_found {
             return None;
@@ -37,7 +39,8 @@ impl Blow {
         Some((victim, disk))
     }
 
-    /// A member and a copy of this moment. That is known only by the member itself, so nothing else may go wrong.
+    /// Picks a member and copies its current disk. Only the member itself can detect such a copy, so no other fault may
+    /// be active.
     async fn fresh(&self) -> Option<(Rc<Machine>, SimDisk)> {
         let Cluster { plan, weather, .. } = &*self.cluster;
         let is_alone = || {
@@ -57,7 +60,7 @@ impl Blow {
     async fn swap_disk(&self, is_copy: bool) {
         let Some(_operator) = self.operator().await else { return };
         let Some((victim, disk)) = self.outdated(is_copy).await else { return };
-        // The worst order: some members miss what the victim acknowledges, and then only they are there to meet it.
+        // The worst case: some members miss entries that the victim acknowledges, and only they are up when it returns.
         let others = if self.dice.chance(0.5) { self.others(&victim) } else { Vec::new() };
         let (behind, ahead) = others.split_at(others.len() / 2);
         for machine in behind {
@@ -87,7 +90,7 @@ impl Blow {
     }
 }
 
-/// Up to which log index a machine has written down that a member has acknowledged.
+/// The highest log index that `machine` has recorded on disk as acknowledged by `member`.
 pub fn remembered(machine: &Machine, member: NodeId) -> Option<u64> {
     let text = String::from_utf8(machine.disk().contents(&Path::new(DATA).join("PEERS"))?).ok()?;
     text.lines().find_map(|line| line.strip_prefix(&format!("{member} "))?.parse().ok())
@@ -101,7 +104,7 @@ pub async fn older_directory(blow: &Blow) {
     blow.swap_disk(true).await;
 }
 
-/// A second machine runs on a copy, beside the member itself.
+/// Runs a second machine on a copy of a member's directory while the member keeps running.
 pub async fn copied_directory(blow: &Blow) {
     let Some(_operator) = blow.operator().await else { return };
     let copied = match blow.fresh().await {

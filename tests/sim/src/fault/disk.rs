@@ -38,7 +38,7 @@ pub async fn io_error(blow: &Blow) {
         .dice
         .pick(&[Sync, Sync, Sync, Sync, Write, Write, Read, Allocate, Create, Rename, Remove, SyncDir]);
     let (after, name) = (blow.dice.draw(0..8), &victim.host.name);
-    // So that it meets a node that starts.
+    // Restart the node so that the error occurs during startup.
     if blow.dice.chance(0.3) {
         blow.part(1..=100).keep_down(&victim, "is killed").await;
     }
@@ -52,7 +52,7 @@ pub async fn io_error(blow: &Blow) {
 
 pub async fn full_disk(blow: &Blow) {
     let (victim, room) = (blow.victim(), blow.dice.pick(&[0, 8 << 10, 100 << 10, 2 << 20]));
-    // Without room no directory can be begun. One that has been must open all the same.
+    // A new data directory cannot be initialized on a full disk, but an existing one must still open.
     if victim.disk().contents(&Path::new(DATA).join("state/CURRENT")).is_none() {
         return;
     }
@@ -64,7 +64,7 @@ pub async fn full_disk(blow: &Blow) {
 pub async fn stalled_disk(blow: &Blow) {
     let host = &blow.victim().host;
     host.stall_disk(blow.lasts);
-    blow.last(format_args!("the disk of {} stands still", host.name)).await;
+    blow.last(format_args!("the disk of {} stalls", host.name)).await;
 }
 
 /// The disks of all followers are slow at once, as volumes on one storage backend are.

@@ -114,7 +114,7 @@ pub async fn election_blackout(blow: &Blow) {
     for voter in blow.others(&heir) {
         voter.host.stall_disk(stall);
     }
-    tell(format_args!("{} is to lead, and all other disks stand still for {stall:?}", heir.host.name));
+    tell(format_args!("{} is to lead, and all other disks stall for {stall:?}", heir.host.name));
     drop(leader.operate(async move |node: Node, app: App| node.transfer(id, app.deadline()).await));
     let Some(winner) = blow.next_winner(term).await else { return };
     let cut_power = async |machine: Rc<Machine>| {

@@ -1,4 +1,4 @@
-//! Members that come, go and move, while all other faults go on.
+//! Adds, removes and moves members while other faults are active.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,14 +18,15 @@ const MEMBERS_MAX: usize = 5;
 const PATIENCE: Duration = Duration::from_secs(3);
 
 impl Blow {
-    /// The operator, unless it is busy. It begins when all have heard of what it did last.
+    /// Takes the operator lock unless it is held, and waits until all members know of the previous change.
     pub(super) async fn operator(&self) -> Option<MutexGuard<'_, ()>> {
         let operator = self.cluster.operator.try_lock().ok()?;
         until(|| self.cluster.agrees_on_members()).await;
         self.may_mix_builds().then_some(operator)
     }
 
-    /// A cluster that has never stored anything takes the newest level without waiting for older builds (ADR 0015).
+    /// Whether builds may be mixed. A cluster that has never stored anything moves to the newest feature level without
+    /// waiting for older builds (ADR 0015).
     pub(super) fn may_mix_builds(&self) -> bool {
         self.cluster.plan.build == Level::NEWEST || self.cluster.world.ledger.borrow().revision().0 > 0
     }
@@ -35,7 +36,7 @@ impl Blow {
         ledger.membership.nodes().find(|(_, member)| member.name == machine.name).map(|(id, _)| *id)
     }
 
-    /// Ask some node, once, to make this one the leader.
+    /// Sends one request to some node to transfer leadership to `heir`.
     pub(super) async fn let_lead(&self, heir: &Machine) {
         let Some(id) = self.id_of(heir) else { return };
         let asked = self.victim();
@@ -53,7 +54,7 @@ impl Blow {
         story::count("members: joined", 1);
     }
 
-    /// Ask any node, again and again, to remove a member. It may run on for a while after that.
+    /// Retries the removal of a member on random nodes. The member may keep running for a while afterwards.
     pub(super) async fn remove(&self, machine: &Rc<Machine>) {
         let removed = async {
             while let Some(id) = self.id_of(machine) {
@@ -76,7 +77,8 @@ impl Blow {
         story::count("members: removed", 1);
     }
 
-    /// A change of voters has two steps within milliseconds, which chance would seldom hit: aim at them half the time.
+    /// Runs a membership change, and half of the time kills the leader between its two steps. The steps are
+    /// milliseconds apart, so random timing would rarely hit that window.
     async fn interrupted(&self, change: impl Future<Output = ()>) {
         let mut change = std::pin::pin!(change);
         let is_half_way = |node: &Node| node.members().iter().any(|member| member.change.is_some());
@@ -111,10 +113,10 @@ pub async fn leave(blow: &Blow) {
     }
 }
 
-/// A machine comes back at another address, of which nobody is told.
+/// Restarts a machine at a new address without telling the other members.
 pub async fn relocate(blow: &Blow) {
     let Some(_operator) = blow.operator().await else { return };
-    // A member proves who it is by its key, which a founder tells in its first seconds.
+    // A member authenticates with its key, which an initial member publishes in its first seconds.
     until(|| blow.cluster.world.ledger.borrow().membership.nodes().all(|(_, member)| member.key.is_some()))
         .await;
     let (victim, address) = (blow.victim(), blow.cluster.address());

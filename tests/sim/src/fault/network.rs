@@ -21,7 +21,7 @@ impl Blow {
         self.harm(other, one, CUT);
     }
 
-    /// All ways to and from a machine.
+    /// Impairs all links to and from a machine.
     pub(super) fn surround(&self, machine: &Rc<Machine>, harm: Harm) {
         for other in self.others(machine) {
             self.harm(machine, &other, harm);
@@ -69,7 +69,7 @@ pub async fn one_way_cut(blow: &Blow) {
     blow.last(format_args!("{} {how}", victim.host.name)).await;
 }
 
-/// Any pairs: halves, bridges, rings.
+/// Cuts random links, which can produce halves, bridges or rings.
 pub async fn partition(blow: &Blow) {
     let (machines, mut cut) = (blow.cluster.machines(), Vec::new());
     for (at, one) in machines.iter().enumerate() {
@@ -111,5 +111,5 @@ pub async fn reset(blow: &Blow) {
 
 pub async fn slow_callers(blow: &Blow) {
     blow.cluster.weather.callers_suffer.update(|until| until.max(Instant::now() + blow.lasts));
-    blow.last("some requests, answers and hang-ups of callers are held up").await;
+    blow.last("some client requests, responses and disconnects are delayed").await;
 }

@@ -19,7 +19,7 @@ impl Blow {
         machine.let_up();
     }
 
-    /// Its peers hear nothing, not even that connections have ended.
+    /// Cuts a machine's power. Its peers receive nothing, not even the end of their connections.
     pub(super) async fn unplug(&self, machine: &Rc<Machine>) {
         self.surround(machine, CUT);
         machine.loss.set(self.dice.pick(&[Loss::Some, Loss::All]));
@@ -43,7 +43,7 @@ pub async fn pause(blow: &Blow) {
     join(process.pause(blow.lasts), blow.last(format_args!("{} is paused", process.host.name))).await;
 }
 
-/// The leader is paused for longer than an election takes, and wakes in the belief that it leads.
+/// Pauses the leader for longer than an election takes. It resumes believing that it is still the leader.
 pub async fn oversleep(blow: &Blow) {
     let Some(process) = blow.cluster.leader().and_then(|leader| leader.process()) else { return };
     let lasts = blow.dice.millis(3000..=4000);
@@ -55,14 +55,14 @@ pub async fn power_cut(blow: &Blow) {
     blow.unplug(&blow.victim()).await;
 }
 
-/// Of all machines at once.
+/// Cuts the power of all machines at once.
 pub async fn blackout(blow: &Blow) {
     join_all(blow.cluster.machines().iter().map(|machine| blow.unplug(machine))).await;
 }
 
-/// A member falls behind and needs a snapshot, and more goes wrong as it gets one.
+/// Keeps a member down until it needs a snapshot, then injects another fault while it receives one.
 ///
-/// A leader keeps the log for a member that it has heard lately, and followers do not: so another one is made to lead.
+/// A leader retains the log for a recently seen member but followers do not, so leadership is transferred.
 pub async fn absence(blow: &Blow) {
     let victim = blow.victim();
     let lead_anew = async {
@@ -85,7 +85,8 @@ pub async fn absence(blow: &Blow) {
     }
 }
 
-/// One wall clock at a time, and not that of a cluster's only node: log time follows a majority of them.
+/// Shifts a wall clock. Log time follows the majority of clocks, so only one is shifted at a time, and only with three
+/// or more machines.
 pub async fn clock_jump(blow: &Blow) {
     let are_few = || blow.cluster.machines().len() < 3;
     if are_few() || blow.cluster.machines().iter().any(|machine| machine.host.clock_ahead.get() != 0) {
@@ -113,7 +114,7 @@ pub async fn clock_jump(blow: &Blow) {
     host.clock_ahead.set(0);
 }
 
-/// One machine after the other gets the newest build. Some operators hold the level, and take one back for a while.
+/// Performs a rolling upgrade. Sometimes it holds the feature level and temporarily downgrades one machine.
 pub async fn upgrade(blow: &Blow) {
     let (older, dice) = (blow.cluster.plan.build, blow.dice.of("hold"));
     let holds = dice.chance(0.3);
@@ -163,7 +164,8 @@ mod tests {
 
     const MONTH: i64 = 30 * 86_400_000;
 
-    /// The first leader took the earlier of the first two answers. The next one leapt, and retention emptied the queues.
+    /// Regression: the first leader used the earlier of the first two clock readings. Log time jumped under the next
+    /// leader, and retention emptied the queues.
     #[test]
     fn one_clock_of_three_does_not_hold_log_time_back() {
         static BEHIND: Kind =
@@ -171,7 +173,7 @@ mod tests {
         found(3, &BEHIND);
     }
 
-    /// They were a majority of the first three answers.
+    /// Regression: the two fast clocks were a majority of the first three readings.
     #[test]
     fn two_clocks_of_five_do_not_lead_log_time_ahead() {
         static AHEAD: Kind =
@@ -179,7 +181,7 @@ mod tests {
         found(5, &AHEAD);
     }
 
-    /// Several times, for several orders of the answers.
+    /// Bootstraps with several seeds, to cover several orders of the clock readings.
     fn found(founders: usize, kind: &'static Kind) {
         for seed in 0..10 {
             let faults = vec![Fault { kind, at: Time::ZERO, lasts: Time::from_secs(3), seed }];

@@ -1,6 +1,7 @@
-//! A new cluster out of a member's directory as it is at some moment, while the old one lives on.
+//! Restores a new cluster from a copy of a member's data directory while the original cluster keeps running.
 //!
-//! The new one is not started: its log would be no part of the ledger. Its state is judged as it lies on its disk.
+//! The new cluster is not started, because its log would not be part of the ledger. Its on-disk state is checked
+//! instead.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -42,7 +43,7 @@ pub async fn recovery(blow: &Blow) {
     process.kill();
 }
 
-/// What a node would serve, once its first leader has begun the epoch.
+/// Restores the directory and returns the state that a node would serve once its first leader has started the epoch.
 async fn recover() -> Result<(Refounded, Store), String> {
     let (source, data, mut see) = (Source::Directory(Path::new(DATA)), Path::new(NEW), Rows::default());
     let made = refound(source, data, Founding::default(), || Box::new(Recipes), &mut see).await;
@@ -53,7 +54,7 @@ async fn recover() -> Result<(Refounded, Store), String> {
     read.map_err(|error| error.to_string())?;
     let mut store = loader.finish().map_err(|error| error.to_string())?;
     if Rows::of(&store) != see.0 {
-        return Err("its disk has other rows than were made".into());
+        return Err("the rows on disk differ from the restored rows".into());
     }
     let (principal, action) = (Principal("cluster".into()), Action::BeginEpoch(made.epoch));
     store.apply(store.now(), &Command { principal, idempotency: None, guards: Vec::new(), action }.encode());
@@ -121,7 +122,7 @@ fn is_past_ttl(ledger: &Ledger, message: &Record, made: &Refounded) -> bool {
     send.messages.iter().filter_map(|it| it.ttl).any(|ttl| entry.time.after(ttl) <= made.time)
 }
 
-/// R2: numbers have leapt, and nobody holds anything.
+/// R2: revisions have jumped to the new epoch, and no claims are held.
 fn has_ended(made: &Refounded, store: &Store) -> Verdict {
     let view = store.view();
     ensure!(
@@ -144,7 +145,7 @@ fn has_ended(made: &Refounded, store: &Store) -> Verdict {
     Ok(())
 }
 
-/// What waited for time in the old cluster runs out in the new one.
+/// Checks that timers pending in the old cluster expire in the new one.
 fn comes_to_rest(store: &mut Store) -> Verdict {
     let (principal, later) = (Principal("cluster".into()), store.now().after(Millis(3_600_000)));
     let advance =
@@ -153,6 +154,6 @@ fn comes_to_rest(store: &mut Store) -> Verdict {
         store.apply(later, &advance);
         store.due().is_none_or(|due| due > later)
     });
-    ensure!(is_at_rest, "R2", "", "timers of before come to no end");
+    ensure!(is_at_rest, "R2", "", "timers from before the restore never finish");
     Ok(())
 }

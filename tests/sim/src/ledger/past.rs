@@ -1,4 +1,4 @@
-//! What the ledger says of keys, at any revision.
+//! Queries the ledger for the state of keys at any revision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use super::{Entry, Ledger};
 use crate::story::Time;
 
 impl Ledger {
-    /// The newest revision that anybody can have been told of before a time.
+    /// The latest revision that a client could have observed before `time`.
     pub fn revision_before(&self, time: Time) -> Revision {
         let before = &self.entries[..self.entries.partition_point(|entry| entry.at < time)];
         before.last().map_or(Revision(0), |entry| entry.revision)
     }
 
-    /// No node has forgotten more than up to here.
+    /// The highest revision that any node may have compacted.
     pub fn compacted(&self) -> Revision {
         self.entries.last().map_or(Revision(0), |entry| entry.compacted)
     }

@@ -1,4 +1,4 @@
-//! What holds of reads and writes of any family: how fresh an answer is, how soon it comes, and how often it takes effect.
+//! Checks shared by reads and writes of every resource type: freshness, response time, and at-most-once effect.
 
 use std::cell::Cell;
 use std::fmt::{Debug, Display};
@@ -22,19 +22,20 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const RUSH: Duration = Duration::from_millis(150);
 const RUSH_EVERY: Duration = Duration::from_secs(3);
 
-/// Some callers hang up in the middle of the fastest call, and others outwait an election.
+/// Generates a client timeout. Some interrupt even the fastest call, and others outlast an election.
 pub fn patience(dice: &Dice) -> Duration {
     dice.millis(1..=dice.pick(&[10, 300, 1000, 2500, 2500]))
 }
 
-/// Rest for at most so many milliseconds. But every few seconds all callers rush, so that their calls meet in one round.
+/// Sleeps for at most `most` milliseconds. Every few seconds all clients send a burst, so that their calls share a
+/// round.
 pub async fn rest_or_rush(dice: &Dice, most: u64) {
     let since_rush = Duration::from_nanos_u128(story::now().as_nanos() % RUSH_EVERY.as_nanos());
     let most = if since_rush < RUSH { 10 } else { most };
     sleep(dice.millis(0..=most).min(RUSH_EVERY.saturating_sub(since_rush))).await;
 }
 
-/// C12: whatever becomes of its cluster, a node that runs answers by the deadline.
+/// C12: a running node responds by the deadline, whatever the state of its cluster.
 pub async fn in_time<T>(subject: &str, caller: Caller, request: impl AsyncFnOnce(Caller) -> T) -> T {
     let deadline = caller.received + TIMEOUT;
     let alarm = async {
@@ -53,12 +54,12 @@ pub async fn in_time<T>(subject: &str, caller: Caller, request: impl AsyncFnOnce
     }
 }
 
-/// A caller that reads about one subject, with any consistency.
+/// A client that reads one subject at any consistency level.
 pub struct Reader<'a> {
     pub scene: &'a Scene,
     pub client: Client,
     subject: &'static str,
-    /// The newest revision that it was told.
+    /// The latest revision that the client has observed.
     pub seen: Cell<Revision>,
 }
 
@@ -67,7 +68,8 @@ impl<'a> Reader<'a> {
         Self { scene, client, subject, seen: Cell::default() }
     }
 
-    /// What `look` finds at some node, and at which revision; that must be as new as was asked for (C3, C7, C11).
+    /// Runs `look` on some node and returns the result and its revision, which must be as fresh as requested (C3, C7,
+    /// C11).
     pub async fn read<T: Debug + 'static>(
         &self,
         what: impl Display,
@@ -108,17 +110,17 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A call that asks for one entry of the log.
+/// A call that proposes one log entry.
 pub struct Write<T> {
     subject: &'static str,
-    /// Of this call alone, so that its entries can be found. It begins with the subject.
+    /// A principal unique to this call, used to find its entries. It starts with the subject.
     author: Principal,
     is_repeated: bool,
     pub call: Call<Done<T>>,
 }
 
 impl<T: Debug + 'static> Write<T> {
-    /// Ask once without an idempotency key, or with one until it is decided.
+    /// Sends the write once without an idempotency key, or retries it with one until the outcome is known.
     pub async fn ask(
         client: &Client,
         subject: &'static str,
@@ -139,7 +141,8 @@ impl<T: Debug + 'static> Write<T> {
         Self { subject, author, is_repeated, call }
     }
 
-    /// The entry by which it took effect: one after a yes (C1), none after a no (C5), and never two (C10).
+    /// Finds the entry that applied the write. There is one after a success (C1), none after a failure (C5), and never
+    /// two (C10).
     pub fn effect<'a>(&self, ledger: &'a Ledger) -> Result<Option<&'a Entry>, Violation> {
         let Self { subject, author, is_repeated, call } = self;
         let since = &ledger.entries[ledger.entries.partition_point(|entry| entry.at < call.asked)..];
@@ -153,7 +156,7 @@ impl<T: Debug + 'static> Write<T> {
             ensure!(made == Some(done.revision), "C1", subject, "the log has it at {made:?}: {call:?}");
         }
         if let Some(fault) = call.no() {
-            // A no speaks of one request. An earlier one of the same call may still arrive.
+            // A failure applies to one attempt only. An earlier attempt of the same call may still arrive.
             ensure!(*is_repeated || made.is_none(), "C5", subject, "refused, and done at {made:?}: {call:?}");
             let mut refusals =
                 own().filter_map(|it| Some(refused(it.reply.result.as_ref().err()?, it.revision)));

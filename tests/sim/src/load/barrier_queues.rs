@@ -1,6 +1,8 @@
-//! One barrier queue: a generation is released once, when its condition holds (B1), and then whole and in order (B2).
+//! The barrier queue workload. A generation is released once, when its condition holds (B1), completely and in order
+//! (B2).
 //!
-//! Each life draws the conditions, and whether items go to workers, to one of them, to their producers or to everybody.
+//! Each run randomizes the conditions, and whether items go to the workers, to one worker, to their producers or to
+//! everyone.
 
 mod model;
 
@@ -25,7 +27,7 @@ use model::{Model, Place};
 const NAME: &str = "parts";
 const SIGNAL: &str = "go";
 
-/// What producers and readers were told.
+/// The responses that producers and readers received.
 #[derive(Default)]
 struct Notes {
     sends: Vec<Sending>,
@@ -108,7 +110,7 @@ pub async fn run(scene: Scene) -> Verdict {
     Ok(())
 }
 
-/// Send items: for good, for a second, for as long as a stream is open, or to wait for the others.
+/// Sends items that are permanent, last one second, last while a stream is open, or wait for the other items.
 async fn produce(scene: &Scene, client: &Client, delivery: HandOut, notes: &RefCell<Notes>) {
     let dice = &client.dice;
     for number in (0..u64::MAX).take_while(|_| scene.goes_on()) {

@@ -1,6 +1,6 @@
-//! A cyclic or a double barrier: nobody passes too early (B1), and then all do (B2).
+//! The workload for cyclic and double barriers. No participant passes early (B1), and then all of them pass (B2).
 //!
-//! Each visit comes under an id of its own. Its token is the generation.
+//! Each attempt uses a unique ID. Its token is the generation number.
 
 use std::cell::RefCell;
 
@@ -22,7 +22,7 @@ const NAME: &str = "barrier";
 
 struct Barrier {
     rules: Rules,
-    /// When somebody was told that all of a generation are out.
+    /// The times at which a client learned that all participants of a generation had left.
     emptied: RefCell<Vec<(Time, u64)>>,
 }
 
@@ -54,7 +54,7 @@ pub async fn run(scene: Scene) -> Verdict {
     claims::are_kept(&scene, &barrier.rules, &visits, &stays)
 }
 
-/// Go through the generations, and note in each stay in which one it passed.
+/// Replays the generations and records the one in which each claim passed.
 fn meet<'a>(scene: &Scene, ledger: &'a Ledger, config: Config, stays: &mut Vec<Stay<'a>>) -> Verdict {
     let mut generation = Revision(0);
     for (entry, change) in ledger.changes() {
@@ -71,7 +71,7 @@ fn meet<'a>(scene: &Scene, ledger: &'a Ledger, config: Config, stays: &mut Vec<S
             generation = generation.next();
         }
         if has("tripped") {
-            // The last to come leaves no key behind.
+            // The last participant to arrive writes no key.
             if let Some(Operation::Barrier(Enter(last))) = entry.operation() {
                 let stay = Stay::new(NAME.into(), Some(last.id.into()), claimant(&last.attach), entry);
                 stays.push(Stay { ended: Some(entry), ..stay });
@@ -101,7 +101,7 @@ fn meet<'a>(scene: &Scene, ledger: &'a Ledger, config: Config, stays: &mut Vec<S
     Ok(())
 }
 
-/// Who is told no was not counted, and a retry does not count again.
+/// Checks that a rejected participant was not counted, and that a retry is not counted twice.
 fn counts_as_told(visit: &Visit<()>, config: Config, stays: &[Stay]) -> Verdict {
     let refusals: Vec<_> = visit.requests.iter().filter_map(|request| Some(request.refusal()?.1)).collect();
     let is_known_again = visit.manner.key.is_some() || visit.manner.is_named();
@@ -112,7 +112,7 @@ fn counts_as_told(visit: &Visit<()>, config: Config, stays: &[Stay]) -> Verdict 
                 && !fault.facts.contains(&("reason", Fact::from("forgotten")))
         };
         ensure!(!refusals.iter().any(is_broken), "B2", NAME, "{stay} is told that its generation broke");
-        // A request that outlasts its caller's own leaving finds nothing, and nobody hears its answer.
+        // A request that arrives after its own client has left finds nothing, and its response is never received.
         let is_refused = visit.requests.iter().all(|request| {
             request.refusal().is_some_and(|(at, it)| it.code == Code::BarrierWaiting && at <= visit.let_go)
         });
@@ -147,7 +147,7 @@ impl Kind for Barrier {
             let left =
                 barrier::leave(&app, Caller { claim: proof.claim, ..caller }, leaving, wait.into()).await?;
             match awaited(left).await {
-                // It has left, and a repeat would only be told this again.
+                // The participant has left, and a retry would get the same error.
                 Err(fault) if matches!(fault.code, Code::SessionExpired | Code::ClaimEnded) => Ok(None),
                 left => Ok(Some(left?.outcome)),
             }
@@ -177,7 +177,7 @@ mod tests {
     use crate::dice::Dice;
     use crate::scripted::script;
 
-    /// It was told that its session had expired, which lived.
+    /// Regression: the client was told that its live session had expired.
     #[test]
     fn who_enters_again_while_it_waits_to_leave_keeps_its_session() {
         let request = async |app: App, caller: Caller| {
@@ -209,7 +209,7 @@ mod tests {
         });
     }
 
-    /// It was told that not all had come, also if they had and it was counted.
+    /// Regression: the client was told that not all participants had arrived, even if they had and it was counted.
     #[test]
     fn who_loses_its_session_while_it_leaves_the_line_is_told_so() {
         let request = async |app: App, caller: Caller| {
@@ -223,7 +223,7 @@ mod tests {
             let patience = Patience { attach, private: None, wait: Some(wait.into()), keep: false };
             let waiting = app.claim(caller.clone(), patience, entering).await?;
             tokio::time::sleep(wait).await;
-            // The wait still sees its place, and its withdrawal is behind the close in the log.
+            // The wait still sees its queue position, and its withdrawal follows the session close in the log.
             let (closed, waited) = futures::join!(session::close(&app, caller, id), awaited(waiting));
             closed.map(|_| waited.err().map(|fault| fault.code))
         };

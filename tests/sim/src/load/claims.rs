@@ -1,7 +1,8 @@
-//! What the loads of locks, semaphores, elections, barriers and groups share: callers that claim something.
+//! Clients that make claims, shared by the lock, semaphore, election, barrier and group workloads.
 //!
-//! A [`Visit`] is one claim as its caller lived it: asked for in some manner, perhaps granted, given back or left behind. A
-//! [`Stay`] is what the log has of it. `promises` compares the two; who is granted when is for each load to judge.
+//! A [`ClaimAttempt`] is one claim as its client saw it: requested, perhaps granted, and then released or abandoned. A
+//! [`LoggedClaim`] is what the log recorded. `guarantees` compares the two. Each workload checks the grant order
+//! itself.
 
 mod promises;
 mod request;
@@ -27,16 +28,16 @@ use crate::scene::Scene;
 use crate::story;
 use crate::verdict::{Violation, ensure};
 
-/// For a call that does not wait.
+/// The timeout of a call that does not wait.
 pub const PATIENCE: Duration = Duration::from_millis(700);
-/// In a whole cluster, who waits is told within this time.
+/// In a healthy cluster, a waiter is notified within this time.
 pub const PROMPT: Duration = Duration::from_secs(1);
 /// The longest ttl, in milliseconds.
 const TTL: u64 = 3000;
 
-/// A kind of thing to claim.
+/// A kind of resource that can be claimed.
 pub trait Kind {
-    /// What is asked for beside names, such as the mode of a lock.
+    /// The request's parameters other than names, such as the lock mode.
     type Terms: Clone + Debug + 'static;
 
     /// Whether a claim can wait.
@@ -54,21 +55,21 @@ pub trait Kind {
         client.dice.rest(0..=500).await;
     }
 
-    /// Insist on the end of the claim, granted or not.
+    /// Retries the release of the claim, granted or not, until the outcome is known.
     async fn give_back(&self, client: &Client, wish: &Wish<Self::Terms>, proof: Proof);
 }
 
-/// What a caller wants.
+/// What a client wants to claim.
 #[derive(Debug, Clone)]
 pub struct Wish<T> {
-    /// Several of locks that are taken together.
+    /// The resource names. There are several for locks that are acquired together.
     pub names: &'static [&'static str],
-    /// Who comes, to a barrier or a group.
+    /// The participant ID, for a barrier or a group.
     pub id: Option<String>,
     pub terms: T,
 }
 
-/// How a caller says which claim it means.
+/// Identifies a claim in a client's later calls.
 #[derive(Clone, Copy)]
 pub struct Proof {
     pub session: SessionId,
@@ -87,7 +88,7 @@ impl fmt::Display for Proof {
     }
 }
 
-/// Run the callers, and wait until what they have left behind is gone.
+/// Runs the clients and waits until their abandoned claims are gone.
 pub async fn visits<K: Kind>(scene: &Scene, kind: &K) -> Result<Vec<Visit<K::Terms>>, Violation> {
     let Rules { subject, prompt, .. } = kind.rules();
     let caller = async |client| {
@@ -107,7 +108,7 @@ pub async fn visits<K: Kind>(scene: &Scene, kind: &K) -> Result<Vec<Visit<K::Ter
     }
 }
 
-/// One run of a caller's program: a visit without a session, or several in a session that it renews meanwhile.
+/// Runs a client once: one attempt without a session, or several in a session that it keeps renewing.
 async fn program<K: Kind>(scene: &Scene, kind: &K, client: &Client) -> Vec<Visit<K::Terms>> {
     let (dice, subject) = (&client.dice, kind.rules().subject);
     if dice.chance(0.75) {
@@ -115,14 +116,15 @@ async fn program<K: Kind>(scene: &Scene, kind: &K, client: &Client) -> Vec<Visit
     }
     let ttl = dice.draw(1000..=TTL);
     let open = async move |app: App, caller| {
-        // Each request draws an id, as over HTTP: by that a node tells whether the ttl began with this one.
+        // Each request generates an ID, as over HTTP. The node uses it to determine whether the ttl started with this
+        // request.
         let done =
             session::open(&app, caller, OpenSession::new(draw_session(Epoch::FIRST), Millis(ttl))).await?;
         Ok((done.outcome.0, app.knows_claims()))
     };
     let opened = client.insist(subject, format!("open a session for {ttl}ms"), PATIENCE, open).await;
     let Some(&(id, knows_claims)) = opened.yes() else { return Vec::new() };
-    // Only by names can two tasks share a session.
+    // Two tasks can share a session only if their claims are named.
     let has_names = knows_claims && dice.chance(0.6);
     // A release without a name or a token that arrives late would end the next hold of its session.
     let strays = client.strays.get();

@@ -1,4 +1,4 @@
-//! A counter that is added to under idempotency keys, which are repeated at once and much later (C10).
+//! The counter workload. Additions use idempotency keys and are retried both immediately and much later (C10).
 //!
 //! The model is a sum: the first entry with a key adds, and every answer to that key is that entry's.
 

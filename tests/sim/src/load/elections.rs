@@ -21,9 +21,9 @@ const NAME: &str = "election";
 #[derive(Debug)]
 struct News {
     revision: Revision,
-    /// The token of who leads.
+    /// The leader's fencing token.
     leader: Option<Revision>,
-    /// At the beginning and after a gap.
+    /// True at the start and after a gap.
     is_snapshot: bool,
 }
 
@@ -36,7 +36,7 @@ pub async fn run(scene: Scene) -> Verdict {
     elected.and(observed.into_iter().collect())
 }
 
-/// Watch at one node after the other: every leader and every vacancy is told, in order.
+/// Watches on one node after another, and checks that every leader and every vacancy is reported in order.
 async fn observe(scene: &Scene, client: &Client) -> Verdict {
     let mut heard: Vec<News> = Vec::new();
     while scene.goes_on() {

@@ -1,4 +1,4 @@
-//! Programs of etcd: leases with keys, a lock, ranges, compaction, and watches that share a stream.
+//! The etcd API workload: leases with keys, a lock, ranges, compaction, and watches that share a stream.
 
 mod watching;
 
@@ -23,10 +23,10 @@ const SUBJECT: &str = "etcd/";
 const FOLDER: Folder = Folder("etcd/keys/");
 const LOCK: &str = "etcd/lock";
 const RULES: Rules = Rules { early: "S1", late: "S2", over: "S4" };
-/// Who has had its turn for so long in a whole cluster has been told.
+/// In a healthy cluster, a waiter is notified within this time of reaching the front of the queue.
 const PROMPT: Duration = Duration::from_secs(1);
 
-/// Whether it is a key of this load, whose sessions are in no change.
+/// Whether the key belongs to this workload, whose leases do not appear in changes.
 pub fn is_leased(key: &Key) -> bool {
     key.family() == Family::KV && key.name().starts_with(SUBJECT.as_bytes())
 }
@@ -64,7 +64,7 @@ fn leases_have_their_keys(scene: &Scene) -> Verdict {
     Ok(())
 }
 
-/// One lease after the other.
+/// Creates and uses one lease after another.
 async fn own<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
     let (dice, mut leases) = (&client.dice, Vec::new());
     while scene.goes_on() {
@@ -105,7 +105,7 @@ async fn own<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Vi
     Ok(leases)
 }
 
-/// The node that has answered a write shows it at once, also without a round.
+/// Checks that the node that acknowledged a write returns it immediately, even without a read barrier.
 async fn put(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     let (key, value) = (FOLDER.any_key(&client.dice), Some(client.key().key.as_bytes().into()));
     let what = format!("put {key:?}");
@@ -121,7 +121,7 @@ async fn put(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     lease.answered(&call)
 }
 
-/// Who is told that it has the lock is the oldest in the line (L1), and who is that is told (L8).
+/// Checks that the lock is granted only to the oldest waiter (L1), and that this waiter is notified (L8).
 async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     let (scene, id, dice) = (lease.scene, lease.session, &client.dice);
     let oldest = |at| {
@@ -161,7 +161,7 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     Ok(())
 }
 
-/// A range is as new as all that was done before (C3), and is the keys of its revision (C4).
+/// Checks that a range reflects all earlier writes (C3) and matches the keys at its revision (C4).
 async fn read(scene: &Scene, client: &Client) -> Verdict {
     while scene.goes_on() {
         rest_or_rush(&client.dice, 500).await;

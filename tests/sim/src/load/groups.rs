@@ -1,4 +1,4 @@
-//! A group: its members live with their sessions, and all readers see one division of the slots (G1).
+//! The group workload. Members last as long as their sessions, and all readers see the same slot assignment (G1).
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const SLOTS: u64 = 8;
 
 struct Group;
 
-/// What a reader was shown.
+/// The group as one reader saw it.
 #[derive(Debug)]
 struct Shown {
     revision: Revision,
@@ -32,7 +32,7 @@ pub async fn run(scene: Scene) -> Verdict {
     claims::are_kept(&scene, Group.rules(), &visits?, &claims::stays(&ledger, NAME)).and(read)
 }
 
-/// Wait for some members again and again, and judge what was shown.
+/// Repeatedly waits for members and checks each response.
 async fn read(scene: &Scene) -> Verdict {
     let (client, mut all) = (scene.client("onlooker"), Vec::new());
     while scene.goes_on() {

@@ -1,4 +1,5 @@
-//! Keys: a few of them written, compared, read and listed by many, while history is compacted (C1, C3 to C12).
+//! The key-value workload. Many clients write, compare, read and list a few keys while history is compacted (C1, C3 to
+//! C12).
 
 mod model;
 mod reads;
@@ -50,7 +51,7 @@ pub async fn run(scene: Scene) -> Verdict {
     Ok(())
 }
 
-/// An operator has history forgotten now and then. All that is asked for goes, and nothing else (C9).
+/// Compacts history periodically, and checks that exactly the requested revisions are removed (C9).
 pub async fn compact(scene: &Scene, subject: &str) -> Verdict {
     let client = scene.client("compactor");
     let pace = client.dice.pick(&[500, 3000]);

@@ -1,4 +1,4 @@
-//! Latches and a gate: who waits passes only if they were open (B1), and soon after they open (B2).
+//! The latch and gate workload. A waiter passes only if they were open (B1), and soon after they open (B2).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +16,12 @@ use crate::story::{self, Time};
 use crate::verdict::{Verdict, ensure};
 
 const GATE: &str = "gate";
-/// So many different ids open a latch.
+/// The number of distinct IDs that opens a latch.
 const COUNT: u64 = 3;
 
-/// What is left of a count after each entry about it. A closed gate has 1 left.
+/// The remaining count after each entry that affects it. A closed gate has a count of 1.
 type Course<'a> = Vec<(&'a Entry, u64)>;
-/// A call that says what is left at a revision.
+/// A call that reports the remaining count at a revision.
 type Asked = (String, Call<(u64, Revision)>);
 
 pub async fn run(scene: Scene) -> Verdict {
@@ -87,7 +87,7 @@ async fn wait(client: &Client, name: String) -> Asked {
     (name, call)
 }
 
-/// The model: a latch is a set of ids, and a gate is as it was turned last.
+/// The model: a latch is a set of IDs, and a gate has the state that was last set.
 fn courses(ledger: &Ledger) -> BTreeMap<String, Course<'_>> {
     let (mut courses, mut counted) = (BTreeMap::<_, Course>::new(), BTreeMap::<_, BTreeSet<_>>::new());
     for entry in ledger.entries.iter().filter(|it| !it.reply.replayed && it.reply.result.is_ok()) {
@@ -126,7 +126,7 @@ fn judge(scene: &Scene, (name, call): &Asked, course: &Course) -> Verdict {
         );
         scene.count(if *told == 0 { "latches: found open" } else { "latches: found closed" });
     }
-    // By then it waits at its node, and misses no opening however short.
+    // By then the request is waiting at its node and cannot miss even a brief opening.
     let settled = asked + PROMPT / 2;
     if let Some((opening, _)) = since(settled).iter().find(|(_, left)| *left == 0) {
         let (at, due) = (opening.at, opening.at.max(asked) + PROMPT);

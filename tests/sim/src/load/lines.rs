@@ -1,6 +1,7 @@
-//! Locks, semaphores and elections: three loads with one kind of caller and one model, a line before so many units.
+//! The clients and the model shared by the lock, semaphore and election workloads: a wait queue for a fixed number of
+//! units.
 //!
-//! Holders write under their token and under older ones, pass a fence, hand their holds on, and have them broken.
+//! Holders write with current and stale tokens, pass a fence, transfer their claims, and have them broken.
 
 mod calls;
 mod model;
@@ -31,16 +32,16 @@ pub enum Terms {
 
 struct Line {
     rules: Rules,
-    /// What wishes are drawn from.
+    /// The sets of names that clients choose from.
     names: &'static [&'static [&'static str]],
     terms: &'static [Terms],
-    /// The grants that callers were told of.
+    /// The grants that clients have received.
     known: RefCell<Vec<Proof>>,
-    /// Holds that were renewed, and when that was asked for.
+    /// The renewed claims, with the time of each renewal request.
     renewed: RefCell<Vec<(&'static str, Proof, Time)>>,
 }
 
-/// Callers ask for one of these sets of names, on one of these terms.
+/// Runs clients that each request one of the sets of names with one of the terms.
 pub async fn run(
     scene: &Scene,
     rules: Rules,
@@ -64,7 +65,7 @@ pub async fn run(
 }
 
 impl Line {
-    /// One of the last grants to anybody with a lower token. It may still be held.
+    /// A recent grant to any client with a lower token. It may still be held.
     fn older(&self, client: &Client, than: Option<Revision>) -> Option<Proof> {
         self.known.borrow().iter().rev().filter(|it| it.token < than).nth(client.dice.draw(0..3)).copied()
     }

@@ -1,4 +1,4 @@
-//! What the loads of queues, barrier queues and topics share: impatient calls, sends, and workers.
+//! Calls with short timeouts, sends and workers, shared by the queue, barrier queue and topic workloads.
 
 mod queue;
 mod told;
@@ -23,10 +23,11 @@ use crate::story::Time;
 use crate::verdict::{Verdict, ensure};
 
 pub const AT_ONCE: Span = Span::ZERO;
-/// For the answer to a call that does not wait.
+/// The timeout of a call that does not wait.
 pub const PATIENCE: Duration = Duration::from_secs(1);
 
-/// A call that may `wait`, by a caller that may give up at any moment. With an idempotency key it tries a few nodes.
+/// Makes a call that may `wait` and that the client may abandon at any time. With an idempotency key it tries several
+/// nodes.
 pub async fn attempt<T: Debug + 'static>(
     client: &Client,
     subject: &str,
@@ -46,7 +47,7 @@ pub async fn attempt<T: Debug + 'static>(
     let mut call = once("").await;
     while call.is_open() && key.is_some() && dice.chance(0.8) {
         let next = once(", again").await;
-        // A refusal says nothing about an earlier request that is still on its way.
+        // A rejection says nothing about an earlier attempt that is still in transit.
         if next.no().is_none() || call.no().is_some() {
             call = next;
         }
@@ -54,7 +55,7 @@ pub async fn attempt<T: Debug + 'static>(
     call
 }
 
-/// A call that the load cannot do without. It outlasts a full disk too.
+/// Retries a call that the workload depends on until it succeeds, even across a full disk.
 pub async fn achieve<T: Debug + 'static>(
     client: &Client,
     subject: &str,
@@ -77,7 +78,7 @@ pub fn body(client: &Client, number: impl Display) -> Value {
 /// A send or a publish: its first body, and the revision that it was answered with.
 pub type Sending = (Value, Call<Revision>);
 
-/// What was answered is in the log once, what was refused is not, and the rest at most once.
+/// Checks that a successful send is in the log once, a rejected send never, and any other at most once.
 pub fn sent_once(
     scene: &Scene,
     (rule, subject): (&'static str, &str),
@@ -104,7 +105,7 @@ pub fn sent_once(
     Ok(())
 }
 
-/// What an entry asked of a recipe, and the outcome unless it was refused. Nothing for a repetition.
+/// The recipe operation in an entry, and its outcome unless it was rejected. Returns `None` for a replayed request.
 pub fn asked(entry: &Entry) -> Option<(recipes::Operation, Option<recipes::Outcome>)> {
     let outcome = match &entry.reply.result {
         _ if entry.reply.replayed => return None,
@@ -115,19 +116,20 @@ pub fn asked(entry: &Entry) -> Option<(recipes::Operation, Option<recipes::Outco
     Some((entry.operation()?, outcome))
 }
 
-/// Whether a node must have taken back by `until` what an entry gave a caller that has gone.
+/// Whether a node must have requeued, by `until`, what an entry delivered to a disconnected client.
 pub fn is_taken_back(scene: &Scene, entry: &Entry, until: Time) -> bool {
-    // A repeated request cannot know whether the first was answered, so it gives nothing back.
+    // A retry cannot know whether the first attempt's response arrived, so it requeues nothing.
     let repeats = |it: &Entry| it.reply.replayed && it.reply.revision == entry.revision;
     scene.was_quiet(entry.at, until) && !scene.ledger().entries.iter().any(repeats)
 }
 
-/// Whether an entry does what is due by its log time.
+/// Whether an entry runs the timers that are due at its log time.
 pub fn advances(entry: &Entry) -> bool {
     entry.command.as_ref().is_some_and(|command| command.action == Action::Advance)
 }
 
-/// The sessions that expire or are closed in an entry, and whether they are closed. Others end with nothing on them.
+/// The sessions that expire or are closed in an entry, and whether each was closed. Sessions that end in other ways
+/// hold nothing.
 pub fn ended(entry: &Entry) -> impl Iterator<Item = (SessionId, bool)> {
     let gone = events(entry).filter(|event| {
         event.record.is_none() && matches!(event.cause, Cause::SessionClosed | Cause::SessionExpired)
@@ -135,7 +137,7 @@ pub fn ended(entry: &Entry) -> impl Iterator<Item = (SessionId, bool)> {
     gone.filter_map(|event| Some((session::id_of(&event.key)?, event.cause == Cause::SessionClosed)))
 }
 
-/// The events of an entry that watchers know under this word.
+/// The events of an entry that watchers see with the operation name `op`.
 pub fn described(entry: &Entry, op: &str) -> impl Iterator<Item = Described> {
     events(entry).filter_map(recipes::describe).filter(move |it| it.op == op)
 }

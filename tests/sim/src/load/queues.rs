@@ -1,4 +1,4 @@
-//! One queue with senders, workers and an operator (Q1 to Q9). Each life configures it in another way.
+//! The queue workload, with senders, workers and an operator (Q1 to Q9). Each run configures the queue differently.
 
 mod model;
 mod replay;
@@ -100,7 +100,7 @@ async fn operate(scene: &Scene, client: &Client, queue: Queue) -> Vec<Counts> {
     looks
 }
 
-/// Of each dead letter: the id that it had, its body, and how often it was delivered.
+/// Reads the original ID, the body and the delivery count of each dead letter.
 async fn read_dead(app: App, caller: Caller) -> Result<Vec<(MessageId, (Value, u32))>, Fault> {
     let queue = app::dead_letters(&app, &caller, NAME).await?;
     let list = app::Messages { queue, state: None, generation: None };

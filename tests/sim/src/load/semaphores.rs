@@ -1,4 +1,4 @@
-//! A semaphore, of which callers want one permit, two or all. Its rules are those of locks.
+//! The semaphore workload. Clients request one, two or all permits. The lock rules apply.
 
 use super::claims::Rules;
 use super::lines::{self, PERMITS, Terms::Permits};

@@ -1,4 +1,5 @@
-//! A service whose instances register, renew, replace each other, leave and die, while others look for them (D1 to D3).
+//! The service discovery workload. Instances register, renew, replace each other, leave and die while clients look them
+//! up (D1 to D3).
 
 mod model;
 mod reads;
@@ -46,7 +47,7 @@ pub async fn run(scene: Scene) -> Verdict {
     model::check(&scene)
 }
 
-/// One registration after the other, under ids that others use too.
+/// Registers repeatedly, with IDs that other clients also use.
 async fn serve<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
     let (dice, mut leases) = (&client.dice, Vec::new());
     while scene.goes_on() {
@@ -87,7 +88,7 @@ async fn register<'a>(scene: &'a Scene, client: &Client) -> Option<(Named, Lease
     let call = client.insist(NAME, format!("register {id} for {}ms", ttl.0), patience(dice), request).await;
     let (generation, session, valid_for) = *call.yes()?;
     let mut lease = Lease::new(scene, RULES, NAME, session, ttl, call.asked + valid_for);
-    // Whether somebody did replace it is for the model to say.
+    // The model checks whether it was really replaced.
     lease.may_be_ended = true;
     Some((named(Some(generation)), lease))
 }

@@ -1,4 +1,5 @@
-//! Sessions whose owners renew, also at the last moment, hold them by streams, attach keys, close and vanish (S1 to S4).
+//! The session workload (S1 to S4). Owners renew sessions, sometimes at the last moment, hold them through streams,
+//! attach keys, close them and disappear.
 
 mod lease;
 mod model;
@@ -37,7 +38,7 @@ pub async fn run(scene: Scene) -> Verdict {
     model::check(&scene)
 }
 
-/// One session after the other.
+/// Opens and uses one session after another.
 async fn own<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
     let (dice, mut leases) = (&client.dice, Vec::new());
     while scene.goes_on() {
@@ -66,7 +67,7 @@ async fn own<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Vi
     Ok(leases)
 }
 
-/// New sessions are renewed at one node after the other, with the patience to hear also one that has missed their opening.
+/// Renews new sessions on one node after another, waiting long enough for a node that missed their creation.
 async fn visit<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
     let mut leases = Vec::new();
     while scene.goes_on() {
@@ -100,7 +101,7 @@ async fn open<'a>(scene: &'a Scene, client: &Client) -> Option<Lease<'a>> {
     Some(Lease::new(scene, RULES, &client.name, id, ttl, call.asked + valid_for.as_duration()))
 }
 
-/// A renewal goes through the log if it tells of progress; with a guard it does that first.
+/// Renews a session. A renewal that reports progress goes through the log; with a guard it does that first.
 async fn renew(client: &Client, lease: &mut Lease<'_>, patience: Duration) -> Verdict {
     let (dice, id) = (&client.dice, lease.session);
     let progress = dice.chance(0.2).then(|| dice.draw(0..100));
@@ -157,14 +158,14 @@ async fn close(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     if call.yes().is_some() { lease.told_over() } else { Ok(()) }
 }
 
-/// What a stream says of its session.
+/// A stream's report on the state of its session.
 #[derive(Debug)]
 enum Held {
     Until(Time),
     Lost(String),
 }
 
-/// Let a node renew for a while, and hang up.
+/// Lets a node renew the session for a while, then disconnects.
 async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     let (id, closes, asked) = (lease.session, client.dice.chance(0.2), story::now());
     let request = async move |app: App, caller, out: Out<Held>| {

@@ -1,4 +1,5 @@
-//! Two topics with publishers, readers and one subscription (P1 to P3). Most lives keep so little that readers miss some.
+//! The topic workload: two topics with publishers, readers and one subscription (P1 to P3). Most runs retain so little
+//! that readers miss messages.
 
 mod cursor;
 mod model;
@@ -18,7 +19,7 @@ use model::{Model, on_topics};
 use readers::Reader;
 use subscription::Subscription;
 
-/// The subject of the story: readers of the pattern have to do with both topics.
+/// The trace subject. It is shared because pattern readers use both topics.
 const NAME: &str = "news";
 const TOPICS: [&str; 2] = ["news.home", "news.abroad"];
 /// What is read and subscribed to.

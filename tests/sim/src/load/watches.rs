@@ -1,4 +1,5 @@
-//! Watches: streams and long polls that go on at other nodes, while keys change and history is compacted (W1 to W11).
+//! The watch workload. Streams and long polls resume on other nodes while keys change and history is compacted (W1 to
+//! W11).
 
 mod position;
 
@@ -37,7 +38,7 @@ pub async fn run(scene: Scene) -> Verdict {
     Ok(())
 }
 
-/// Follow keys by one stream after the other. Now and then the watcher begins anew, or at a revision that is to come.
+/// Watches keys through a series of streams. Sometimes the watcher starts over, or starts at a future revision.
 pub async fn watch(client: &Client, mut position: Position<'_>) -> Verdict {
     let dice = &client.dice;
     while position.scene.goes_on() {
@@ -99,7 +100,7 @@ async fn listen(client: &Client, position: &mut Position<'_>, begin: Begin) -> V
     Ok(())
 }
 
-/// Long polls. One may say that something has changed when in doubt, but never wrongly that nothing has.
+/// Runs long polls. A poll may report a change spuriously, but must never miss one.
 async fn poll(client: &Client, mut position: Position<'_>) -> Verdict {
     let (scene, dice) = (position.scene, &client.dice);
     while scene.goes_on() {

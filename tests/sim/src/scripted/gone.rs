@@ -1,4 +1,4 @@
-//! A caller goes away at each point at which its request waits, and nothing is left of it.
+//! Disconnects a client at each await point of its request and checks that nothing is left behind.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -27,7 +27,7 @@ fn ann(app: &App) -> Caller {
     Caller::new(Principal("ann".into()), Instant::now(), app.deadline())
 }
 
-/// It hears of an entry later than of its outcome, now and then.
+/// Returns a follower that sometimes receives an entry's outcome before the entry itself.
 fn follower(cluster: &Cluster) -> Rc<Machine> {
     let leads = |it: &Rc<Machine>| it.status().is_some_and(|it| it.leader == Some(it.id));
     let (leaders, followers): (Vec<_>, Vec<_>) = cluster.machines().into_iter().partition(leads);
@@ -36,7 +36,8 @@ fn follower(cluster: &Cluster) -> Rc<Machine> {
     followers[0].clone()
 }
 
-/// Whether the request was given up after so many polls; else it is answered. Then the node has time to take it back.
+/// Drops the request after `polls` polls unless it completes, and gives the node time to undo it. Returns whether it
+/// was dropped.
 async fn is_given_up<T>(
     polls: usize,
     request: impl Future<Output = Result<T, Fault>>,
@@ -57,12 +58,13 @@ async fn is_given_up<T>(
     Ok(answer.transpose()?.is_none())
 }
 
-/// It was the caller's from the entry on, though the answer still waited for the leader to say how long it is good.
+/// Regression: the registration was kept once its entry was applied, although the response was still waiting for the
+/// leader to report its validity.
 #[test]
 fn a_registration_goes_with_a_caller_that_is_not_answered() {
     script(3, async |cluster| {
         let follower = follower(&cluster);
-        // Who opens a session knows how long it is good, and asks nobody.
+        // Open the sessions elsewhere: the node that opens a session knows its validity without calling the leader.
         let other =
             cluster.machines().into_iter().find(|it| !Rc::ptr_eq(it, &follower)).expect("there are three");
         let opened = other.run(async |app: App| {
@@ -92,7 +94,8 @@ fn a_registration_goes_with_a_caller_that_is_not_answered() {
     });
 }
 
-/// It was the caller's from the entry on, though the answer still waited for this node to have the items.
+/// Regression: the batch stayed with the client once its entry was applied, although the response was still waiting for
+/// this node to have the items.
 #[test]
 fn a_generation_goes_back_from_a_caller_that_is_not_answered() {
     script(3, async |cluster| {

@@ -1,8 +1,8 @@
-//! TCP between peers.
+//! Simulates TCP between peers.
 //!
-//! The bytes of a connection arrive in order, or the connection ends. A lost packet is sent again after a time that doubles,
-//! and holds up all behind it; so connections overtake each other, and what was sent into a cut arrives long afterwards.
-//! Buffers have no bound.
+//! The bytes of a connection arrive in order, or the connection ends. A lost packet is retransmitted with exponential
+//! backoff and delays the packets behind it. Connections can therefore overtake each other, and data sent during a
+//! partition can arrive long afterwards. Buffers are unbounded.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -21,27 +21,27 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use crate::dice::Dice;
 use crate::story;
 
-/// When Linux first sends a packet again.
+/// Linux's initial retransmission timeout.
 const RESEND: Duration = Duration::from_millis(200);
 
-/// What happens to packets on their way.
+/// A degradation of a network link.
 #[derive(Debug, Clone, Copy)]
 pub enum Harm {
-    /// This part of them is lost: 1 is a cut.
+    /// This fraction of packets is lost. 1 cuts the link.
     Loss(f64),
-    /// Each takes up to so many milliseconds longer.
+    /// Each packet is delayed by up to this many milliseconds.
     Delay(u64),
-    /// Each takes exactly so many milliseconds longer.
+    /// Each packet is delayed by exactly this many milliseconds.
     Latency(u64),
 }
 
-/// From one machine to another.
+/// A source and a destination address.
 type Way = (IpAddr, IpAddr);
 
-/// Some bytes, none for the end, or a reset; and when they arrive.
+/// An arrival time and a payload: data, empty for end of stream, or a reset.
 type Packet = (Instant, Result<Bytes, ErrorKind>);
 
-/// See the module. Clones are the same network.
+/// The simulated network. Clones share state.
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<Wires>>);
 
@@ -51,7 +51,7 @@ struct Wires {
     latency: u64,
     /// Time that every packet takes in addition.
     distance: Duration,
-    /// Each with its end.
+    /// The active impairments, each with its end time.
     harms: Vec<(Way, Harm, Instant)>,
     ports: BTreeMap<SocketAddr, UnboundedSender<(Connection, SocketAddr)>>,
     open: Vec<(Way, UnboundedSender<Packet>)>,
@@ -88,7 +88,7 @@ impl Network {
         self.wires().distance = round_trip / 2;
     }
 
-    /// Reset the connections of a machine. Each end hears of it in its own time, and loses what is sent from now on.
+    /// Resets a machine's connections. Each end notices after its own random delay, and loses data sent from now on.
     pub fn reset(&self, machine: IpAddr) {
         let wires = self.wires();
         for (_, end) in wires.open.iter().filter(|((from, to), _)| [*from, *to].contains(&machine)) {
@@ -96,7 +96,7 @@ impl Network {
         }
     }
 
-    /// When all has arrived that was sent so far.
+    /// The time by which everything sent so far will have arrived.
     pub fn last_arrival(&self) -> Instant {
         self.wires().last_arrival
     }

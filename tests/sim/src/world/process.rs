@@ -1,4 +1,4 @@
-//! One run of the program on a simulated machine: what `coracle_raft::world` answers inside it.
+//! A server process on a simulated machine. It implements the environment that `coracle_raft::world` exposes.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -22,17 +22,17 @@ use super::World;
 use crate::dice::Dice;
 use crate::story;
 
-/// What right wall clocks show when a life begins: the first day of 2027.
+/// The true wall-clock time at the start of a run: January 1, 2027.
 pub const BIRTH: Timestamp = Timestamp(1_798_761_600_000);
 
-/// What a machine is like. Faults change it.
+/// A machine's hardware and configuration, which faults modify.
 pub struct Host {
     pub name: String,
     pub address: Cell<IpAddr>,
     pub disk: RefCell<SimDisk>,
     /// The longest that a piece of work of the disk takes, in milliseconds.
     pub disk_millis: u64,
-    /// Until then none of it gets done.
+    /// No disk operation completes before this time.
     pub disk_stalls: Cell<Instant>,
     /// How much longer each piece of work takes, and until when.
     pub disk_slowdown: Cell<(Duration, Instant)>,
@@ -53,7 +53,7 @@ impl Host {
     }
 }
 
-/// See the module.
+/// One simulated server process, from its start to its death.
 pub struct Process {
     pub host: Rc<Host>,
     pub disk: SimDisk,
@@ -88,12 +88,12 @@ impl Process {
         })
     }
 
-    /// The one whose task runs now.
+    /// The process whose task is running.
     pub fn current() -> Option<Rc<Self>> {
         CURRENT.with_borrow(Clone::clone)
     }
 
-    /// Do something as that process, or as none.
+    /// Runs `work` in the context of `process`, or outside any process.
     pub(super) fn inside(process: Option<&Rc<Self>>, work: impl FnOnce()) {
         let enter = |process: Option<Rc<Self>>| {
             flaw::switch_on(process.as_ref().and_then(|process| process.flaw()));
@@ -141,7 +141,7 @@ impl Process {
         self.held_back.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Whether it is paused: then the task is woken afterwards.
+    /// Returns whether the process is paused. If so, `task` is woken when the pause ends.
     pub(super) fn holds_back(&self, task: &Waker) -> bool {
         let is_paused = self.pauses.get() > 0;
         if is_paused {
@@ -161,7 +161,7 @@ impl Simulated for Process {
     }
 
     fn wall(&self) -> Timestamp {
-        let passed = u64::try_from(story::now().as_millis()).expect("lives are short");
+        let passed = u64::try_from(story::now().as_millis()).expect("runs are short");
         Timestamp((BIRTH.0 + passed).saturating_add_signed(self.host.clock_ahead.get()))
     }
 

@@ -1,7 +1,7 @@
-//! Which task runs next: one of those that are ready, by the dice.
+//! A deterministic task scheduler that picks the next ready task using the seed.
 //!
-//! The order in which tasks were woken plays no part, because tokio draws it for some of its channels. tokio only keeps the
-//! timers: when no task is ready, its paused clock leaps to the next one.
+//! Wake order is ignored, because tokio randomizes it for some channels. tokio only manages timers: when no task is
+//! ready, its paused clock jumps to the next timer.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -19,13 +19,13 @@ use crate::dice::Dice;
 use crate::story::{self, Time};
 use crate::verdict::Violation;
 
-/// Tasks take no simulated time. So many steps in one moment are a loop that waits for nothing.
+/// Tasks take no simulated time, so this many steps at one instant indicate a busy loop.
 const STEPS_MAX: u32 = 100_000;
 
-/// See the module.
+/// Runs all tasks of a simulation on one thread.
 pub struct Scheduler {
     dice: Dice,
-    /// How often the oldest ready task is taken, and else how often the newest: so some tasks are kept waiting.
+    /// The probability of picking the oldest ready task, and otherwise the newest. This bias starves some tasks.
     favours: (f64, f64),
     /// By number; `None` while it runs, and after its end.
     tasks: RefCell<Vec<Option<Task>>>,
@@ -85,7 +85,7 @@ impl Scheduler {
                 self.step(number);
                 steps += 1;
                 if steps == STEPS_MAX {
-                    story::broken(Violation::new("C14", "", "a task runs on and on, and waits for nothing"));
+                    story::broken(Violation::new("C14", "", "a task is in a busy loop"));
                 }
                 if story::is_broken() || self.tasks.borrow()[first].is_none() {
                     return Poll::Ready(());
@@ -117,7 +117,7 @@ impl Scheduler {
         }
         Process::inside(process.as_ref(), || {
             let poll = || task.work.poll_unpin(&mut Context::from_waker(&task.waker));
-            // The story has heard of a panic.
+            // The panic hook has already recorded any panic in the trace.
             if let Ok(Poll::Pending) = catch_unwind(AssertUnwindSafe(poll)) {
                 self.tasks.borrow_mut()[number] = Some(task);
             }

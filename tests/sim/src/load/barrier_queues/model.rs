@@ -1,4 +1,5 @@
-//! A barrier queue as a list of generations, beside the log: both must release the same, and work must follow that order.
+//! Models a barrier queue as a list of generations. The log must release the same generations, and work must follow
+//! their order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -14,7 +15,7 @@ use crate::load::messaging::{Queue, Source, advances, described, ended, on_queue
 use crate::scene::Scene;
 use crate::verdict::{Verdict, Violation, ensure};
 
-/// Where somebody is told that an item stands.
+/// The position of an item, as reported to a client.
 #[derive(Debug, Clone, Copy)]
 pub struct Place {
     pub id: MessageId,
@@ -42,13 +43,13 @@ struct Task {
 #[derive(Default)]
 pub struct Model {
     barrier: Barrier,
-    /// Of the generation that fills, as are the next three.
+    /// The number of the generation being filled. The next three fields also describe that generation.
     number: u64,
     items: Vec<Item>,
     is_signalled: bool,
     since: Option<Timestamp>,
     released: BTreeMap<u64, Vec<Item>>,
-    /// What is not acknowledged yet, in order.
+    /// The unacknowledged tasks, in order.
     tasks: Vec<Task>,
     /// The receipt that acknowledged each batch, and its generation.
     batches: Vec<(Receipt, u64)>,
@@ -67,7 +68,7 @@ impl Model {
         Ok(model)
     }
 
-    /// What an entry does to the generation that fills.
+    /// Applies an entry to the generation being filled.
     fn gather(&mut self, entry: &Entry) -> Verdict {
         let mut act = None;
         match on_queue(entry, NAME) {
@@ -149,7 +150,7 @@ impl Model {
         (self.number, self.is_signalled, self.since) = (self.number + 1, false, None);
     }
 
-    /// What an entry does to the released generations.
+    /// Applies an entry to the released generations.
     fn work(&mut self, queue: Queue, entry: &Entry) -> Verdict {
         let acks =
             queue.logged(entry).filter(|it| it.how == Settle::Ack).into_iter().flat_map(|it| it.receipts);
@@ -177,7 +178,7 @@ impl Model {
         })
     }
 
-    /// Only items of one generation are out side by side, and none has overtaken another.
+    /// Checks that concurrently delivered items belong to one generation, and that none has overtaken another.
     fn assign(&mut self, ids: BTreeSet<MessageId>) -> Verdict {
         for id in ids {
             if let Some(first) = self.tasks.first_mut() {
@@ -226,7 +227,7 @@ impl Model {
         self.batches.iter().find(|it| it.0 == receipt).map(|it| it.1)
     }
 
-    /// All that was released up to a revision is acknowledged.
+    /// Checks that everything released up to `revision` has been acknowledged.
     pub fn has_finished(&self, revision: Revision) -> Verdict {
         let left = self.tasks.iter().find(|task| task.released <= revision);
         ensure!(

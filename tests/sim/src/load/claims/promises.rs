@@ -1,4 +1,5 @@
-//! What holds of every kind of claim: nodes tell the truth and tell it soon, and a claim lasts exactly while it is wanted.
+//! Checks the guarantees of all claims: responses are correct and prompt, and a claim lasts exactly as long as it is
+//! wanted.
 
 use std::time::Duration;
 
@@ -11,24 +12,24 @@ use crate::scene::Scene;
 use crate::story::Time;
 use crate::verdict::{Verdict, Violation, ensure};
 
-/// So long a node waits for the retry of a request with a key or a name, before it takes the request back.
+/// How long a node waits for the retry of a request with a key or a name before it withdraws the request.
 const RETRY_GRACE: Duration = Duration::from_secs(2);
 
-/// What the promises are called for one kind of claim.
+/// The IDs of the rules for one kind of claim.
 pub struct Rules {
-    /// What the names of its objects begin with.
+    /// The prefix of the resource names.
     pub subject: &'static str,
-    /// Whether a grant is held afterwards. That of a cyclic barrier is not.
+    /// Whether a grant is held afterwards. A cyclic barrier's grant is not.
     pub lasts: bool,
-    /// What is told is in the log.
+    /// The rule that a reported state is in the log.
     pub told: &'static str,
-    /// It stays so for as long as was said.
+    /// The rule that the state lasts as long as reported.
     pub sure: &'static str,
-    /// Nobody waits longer than need be.
+    /// The rule that no client waits longer than necessary.
     pub prompt: &'static str,
 }
 
-/// Compare what callers lived with what the log has.
+/// Compares what the clients observed with the log.
 pub fn are_kept<T>(scene: &Scene, rules: &Rules, visits: &[Visit<T>], stays: &[Stay]) -> Verdict {
     let mut wanted = vec![Time::ZERO; stays.len()];
     for visit in visits {
@@ -52,8 +53,8 @@ pub fn are_kept<T>(scene: &Scene, rules: &Rules, visits: &[Visit<T>], stays: &[S
     Ok(())
 }
 
-/// One of several locks was broken, and a retry went on in a new private session. The others stay for their ttl: no node can
-/// know that the caller has not heard of their grant, and its release names the new session.
+/// Whether one of several locks was broken and a retry continued in a new private session. The other locks stay until
+/// their ttl ends: no node can know that the client missed their grant, and its release names the new session.
 fn is_left_to_run_out<T>(visit: &Visit<T>, stay: &Stay, own: &[&Stay]) -> bool {
     let last =
         visit.requests.iter().rev().find_map(|request| request.heard().last().map(|word| word.session));
@@ -62,7 +63,7 @@ fn is_left_to_run_out<T>(visit: &Visit<T>, stay: &Stay, own: &[&Stay]) -> bool {
         && own.iter().any(|other| other.was_taken && other.session == stay.session && other.name != stay.name)
 }
 
-/// One request, and the stays that it may mean.
+/// One request and the logged claims that it may correspond to.
 struct Case<'a, T> {
     scene: &'a Scene,
     rules: &'a Rules,
@@ -72,14 +73,15 @@ struct Case<'a, T> {
 }
 
 impl<T> Case<'_, T> {
-    /// It was so at some time since the request was sent, and stayed so while the caller relied on it.
+    /// Checks that a report was true at some time after the request was sent, and stayed true while the client relied
+    /// on it.
     fn is_true(&self, word: &Word) -> Verdict {
         let Self { rules: Rules { subject, lasts, told, sure, .. }, visit, request, .. } = self;
         let has_begun = |stay: &Stay| {
             let since = if word.token.is_some() { stay.granted } else { Some(stay.came) };
             stay.session == word.session && since.is_some_and(|since| since.at <= word.at)
         };
-        // Once the node has sent this connection away, another one may be the last, and end the session.
+        // Once the node has closed this connection, another connection may be the last one and end the session.
         let sent_away = request.end.get().filter(|_| visit.requests.len() > 1).map_or(Time::MAX, |end| end.0);
         let closed = request.closed.get().min(sent_away);
         let hung_up = if visit.manner.ends_on_disconnect() { closed } else { Time::MAX };
@@ -97,8 +99,8 @@ impl<T> Case<'_, T> {
                 stay.ok_or_else(|| Violation::new(told, subject, format!("{word:?} is not in the log")))?;
             let Some(end) = stay.ended.filter(|_| *lasts) else { continue };
             ensure!(request.sent <= end.at, told, subject, "{word:?} is said of {stay}, which was over");
-            // Without askers, the end of one connection ends what another holds. Without a name, a late request of
-            // the session's last claim may give up the place of this one.
+            // Without requester tracking, closing one connection ends a claim held by another. Without a name, a late
+            // request for the session's previous claim may withdraw this one.
             let is_safe = visit.has_askers || visit.requests.len() == 1;
             let is_its_own = if word.token.is_some() { is_safe } else { visit.manner.is_named() };
             let has_expired = end.command.as_ref().is_some_and(|it| matches!(it.action, Action::Expire(_)));
@@ -134,7 +136,7 @@ impl<T> Case<'_, T> {
         Ok(())
     }
 
-    /// Who is told that its session has ended gives up all that hangs on it.
+    /// Checks that a session reported as ended has ended, because its client gives up everything attached to it.
     fn is_rightly_refused(&self) -> Verdict {
         let refusal = self.request.refusal().filter(|(_, fault)| fault.code == Code::SessionExpired);
         let Some((id, (at, _))) = self.visit.manner.session.zip(refusal) else { return Ok(()) };
@@ -145,7 +147,7 @@ impl<T> Case<'_, T> {
         Ok(())
     }
 
-    /// Until when something may be there because of this request: "Giving up" in docs/reference/http-api.md.
+    /// The time until which this request may keep a claim alive. See "Giving up" in docs/reference/http-api.md.
     fn wants_until(&self) -> Time {
         let Self { scene, visit: Visit { manner, has_askers, let_go, released, .. }, request, .. } = self;
         let has_spoken = !request.words.borrow().is_empty();

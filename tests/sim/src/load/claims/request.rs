@@ -1,4 +1,4 @@
-//! One request of a claim: how it asks, how a node serves it, and what was said.
+//! One request for a claim: its options, how a node serves it, and the node's responses.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
@@ -48,7 +48,7 @@ impl Manner {
         self.claim != ClaimId::UNNAMED
     }
 
-    /// Whether another request means the same claim.
+    /// Whether a repeated request refers to the same claim.
     pub fn can_repeat(&self) -> bool {
         self.session.is_some() || self.key.is_some()
     }
@@ -75,23 +75,23 @@ impl fmt::Display for Manner {
 
 /// A request as both ends of its connection saw it.
 pub struct Request {
-    /// The one that it names, or would open.
+    /// The session that the request names or would open.
     pub session: SessionId,
     pub sent: Time,
-    /// When its caller hung up.
+    /// When the client disconnected.
     pub closed: Cell<Time>,
-    /// What the node said, heard or not.
+    /// The node's reports, whether or not the client received them.
     pub words: RefCell<Vec<Word>>,
-    /// When the node was through with it, unless it was dropped before.
+    /// When the node finished the request, unless the request was dropped first.
     pub end: OnceCell<(Time, Result<(), Fault>)>,
 }
 
-/// A node says that a session has a grant, or keeps a place.
+/// A node's report that a session holds a grant or is waiting.
 #[derive(Clone, Copy)]
 pub struct Word {
     pub at: Time,
     pub session: SessionId,
-    /// `None` of a place. Of several locks, that of the first.
+    /// The fencing token, or `None` while waiting. For several locks, the first lock's token.
     pub token: Option<Revision>,
     /// The end of its `valid_for`.
     pub until: Time,
@@ -110,12 +110,12 @@ impl Request {
         Self { session, sent: story::now(), closed, words, end }
     }
 
-    /// What the node said while its caller listened.
+    /// The reports sent while the client was connected.
     pub fn heard(&self) -> Vec<Word> {
         self.words.borrow().iter().copied().filter(|word| word.at < self.closed.get()).collect()
     }
 
-    /// The fault, if the node said that the request had no effect.
+    /// The error, if the node reported that the request had no effect.
     pub fn refusal(&self) -> Option<(Time, &Fault)> {
         let (at, end) = self.end.get()?;
         Some((*at, end.as_ref().err().filter(|fault| fault.effect == Effect::None)?))
@@ -127,7 +127,7 @@ pub struct Serving {
     pub app: App,
     pub caller: Caller,
     pub patience: Patience,
-    /// Whether it joins the line.
+    /// Whether the request joins the wait queue.
     pub waits: bool,
     pub received: Time,
     hold: Option<Hold>,
@@ -160,7 +160,7 @@ impl Serving {
         self.out.say(word);
     }
 
-    /// Make a claim in a line. `read` finds the session and the token in its grant.
+    /// Makes a claim that can wait. `read` extracts the session and the token from its grant.
     pub async fn claim<C: Claim>(
         self,
         claim: C,

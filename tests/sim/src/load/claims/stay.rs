@@ -1,4 +1,4 @@
-//! What the log has of claims: when each came, was granted, and went.
+//! Extracts claims from the log: when each was requested, granted and ended.
 
 use std::fmt;
 
@@ -8,27 +8,27 @@ use coracle_store::{Cause, Revision, SessionId};
 use crate::ledger::{Entry, Ledger};
 use crate::story::Time;
 
-/// The time of one session at one object.
+/// One session's claim on one resource, from its start to its end.
 pub struct Stay<'a> {
     pub name: String,
     pub id: Option<String>,
     pub session: SessionId,
     pub came: &'a Entry,
     pub granted: Option<&'a Entry>,
-    /// 0 if it has none.
+    /// The fencing token, or 0 if there is none.
     pub token: Revision,
     pub ended: Option<&'a Entry>,
-    /// It was broken, or another session came under its id.
+    /// Whether the claim was broken, or replaced by another session with the same ID.
     pub was_taken: bool,
-    /// It came by a transfer, unasked.
+    /// Whether the claim was received through a transfer instead of being requested.
     pub is_gift: bool,
 }
 
-/// The stays at all objects whose names begin so, in the order of their coming.
+/// The claims on all resources whose names start with `prefix`, in arrival order.
 pub fn stays<'a>(ledger: &'a Ledger, prefix: &str) -> Vec<Stay<'a>> {
     let mut stays: Vec<Stay> = Vec::new();
     for (entry, change) in ledger.changes() {
-        // Deletions first: a grant deletes the place and writes the hold, and the stay goes on.
+        // Process deletions first: a grant deletes the waiter and writes the holder, and the claim continues.
         let (gone, written): (Vec<_>, Vec<_>) =
             change.events.iter().partition(|event| event.record.is_none());
         for event in gone.into_iter().chain(written) {

@@ -1,4 +1,5 @@
-//! One claim as its caller lives it: it asks, gives up, repeats elsewhere, works, and gives back or vanishes.
+//! One claim from the client's side. The client requests it, times out, retries elsewhere, works, and releases it or
+//! disappears.
 
 use std::rc::Rc;
 
@@ -11,20 +12,20 @@ use crate::client::{Client, Stream};
 use crate::scene::Scene;
 use crate::story::{self, Time};
 
-/// See the module.
+/// One client's attempt to obtain a claim, with all of its requests.
 pub struct Visit<T> {
     pub wish: Wish<T>,
     pub manner: Manner,
-    /// Whether the log told requests apart when it began. It does from level 3 on.
+    /// Whether the log distinguished requesters when the attempt started. It does from feature level 3.
     pub has_askers: bool,
     pub requests: Vec<Rc<Request>>,
-    /// From then on its caller relied on nothing.
+    /// When the client stopped relying on the claim.
     pub let_go: Time,
     /// When its release was answered.
     pub released: Option<Time>,
 }
 
-/// Dropping it hangs up.
+/// An open request. Dropping it disconnects.
 struct Connection<'a>(Stream<'a, Word>, Rc<Request>);
 
 impl Drop for Connection<'_> {
@@ -64,7 +65,7 @@ impl<T: Clone + std::fmt::Debug + 'static> Visit<T> {
         visit
     }
 
-    /// Ask until the caller has had enough. Answers what it knows of its claim, and the connection of the grant.
+    /// Repeats the request until the client stops. Returns what it knows of its claim, and the connection of the grant.
     async fn ask<'a, K: Kind<Terms = T>>(
         &mut self,
         kind: &K,
@@ -77,7 +78,7 @@ impl<T: Clone + std::fmt::Debug + 'static> Visit<T> {
             let whole = self.manner.wait.as_duration() + PATIENCE;
             let patience = dice.pick(&[whole, whole, whole, dice.millis(0..=40), dice.millis(0..=800)]);
             let (word, repeats) = match timeout(patience, connection.0.next()).await {
-                // Also a grant is asked for again: the answer may be lost in a proxy.
+                // Granted requests are retried too, because a proxy may lose the response.
                 Ok(Some(Ok(word))) => (Some(word), if word.token.is_some() { 0.2 } else { 0.8 }),
                 Ok(Some(Err(_))) => (None, 0.4),
                 Ok(None) => (None, 0.7),
@@ -117,7 +118,7 @@ impl<T: Clone + std::fmt::Debug + 'static> Visit<T> {
 }
 
 impl<T> Visit<T> {
-    /// Whether it asked for what a stay is of, in that session. Other visits may have, too.
+    /// Whether this attempt requested the logged claim's resource in the same session. Other attempts may match too.
     pub fn means(&self, stay: &Stay) -> bool {
         self.requests.iter().any(|request| request.session == stay.session)
             && self.wish.names.contains(&&*stay.name)

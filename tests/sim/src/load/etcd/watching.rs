@@ -1,4 +1,5 @@
-//! Watches on one stream that go on at another node: each event once and in order, progress behind what it covers.
+//! Checks etcd watches that share a stream and resume on other nodes. Each event arrives once and in order, and a
+//! progress notification follows the events that it covers.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::verdict::{Verdict, ensure};
 /// A watch as its client knows it.
 struct Known {
     keys: Keys,
-    /// It has been told all up to here.
+    /// The client has received everything up to this revision.
     after: Revision,
 }
 
@@ -107,7 +108,7 @@ impl Known {
             .flat_map(|change| change.events.iter().map(|event| (change.revision, event.clone())))
             .filter(|(_, event)| selection.contains(&event.key))
             .collect();
-        // A compacted revision is rebuilt from the keys: in key order, and without what they were before.
+        // A compacted revision is rebuilt from the keys, in key order and without previous values.
         let is_rebuilt = || {
             let rebuilt = |(at, event): &(Revision, Event)| {
                 (*at, Event { previous: None, cause: Cause::Command, ..event.clone() })

@@ -1,4 +1,4 @@
-//! Keys as a plain map: what each entry of the log must have answered and changed (C5, C6, W8, W9).
+//! Models keys as a map, to check the reply and the changes of every log entry (C5, C6, W8, W9).
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Callers that read, count and list keys, as they are and as they were (C4, C8, C9).
+//! Clients that read, count and list keys at current and past revisions (C4, C8, C9).
 
 use std::fmt::{Debug, Display};
 
@@ -78,7 +78,8 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
     }
 }
 
-/// Read the present, or a revision. That is refused exactly if the node has it no more, or not yet.
+/// Reads the current state or a given revision. The read must fail exactly if the node has compacted or not yet reached
+/// it.
 async fn as_of<T: Debug + 'static>(
     reader: &Reader<'_>,
     at: Option<Revision>,

@@ -11,7 +11,7 @@ use crate::load::asking::{Write, rest_or_rush};
 use crate::scene::Scene;
 use crate::verdict::{Verdict, ensure};
 
-/// Change the keys of a folder while the scene goes on. What callers were told must be in the log, and that fit the model.
+/// Writes keys in a folder until the run ends. The responses must match the log, and the log must match the model.
 pub async fn write(scene: &Scene, folder: Folder) -> Verdict {
     let pace = scene.dice.pick(&[200, 500, 1200]);
     let work = async |client: Client| {
@@ -50,7 +50,7 @@ async fn ask(client: &Client, folder: Folder, action: Action) -> Write<Outcome> 
     Write::ask(client, folder.0, format_args!("{what:?}"), request).await
 }
 
-/// Draws what a writer asks for.
+/// Generates random writes.
 struct Wishes<'a> {
     scene: &'a Scene,
     dice: &'a Dice,

@@ -1,4 +1,4 @@
-//! The same calls in the words of locks, of semaphores and of elections.
+//! Maps the workload's generic calls to lock, semaphore and election operations.
 
 use coracle_app::{App, Caller, Fault, election, fence, kv, lock, semaphore};
 use coracle_recipes::election::{Campaign, Candidacy};
@@ -39,7 +39,7 @@ pub async fn acquire(wish: Wish<Terms>, serving: Serving) -> Result<(), Fault> {
     }
 }
 
-/// What is done with a hold. Where a recipe has no such thing, it is a write.
+/// An action by a holder. If a recipe does not support the action, a write is made instead.
 #[derive(Debug, Clone, Copy)]
 pub enum Deed {
     /// Write a key under `If-Held`.
@@ -53,7 +53,7 @@ pub enum Deed {
 }
 
 impl Deed {
-    /// Any terms of a recipe say which one is meant.
+    /// Performs a holder's action. The terms only select the recipe.
     pub async fn serve(
         self,
         app: &App,

@@ -1,4 +1,4 @@
-//! A line before so many units: its head is granted as soon as it fits, and nobody else is.
+//! Models a wait queue for a fixed number of units. Only the head is granted, as soon as its request fits.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +14,10 @@ use crate::load::claims::{Rules, Stay, Visit};
 use crate::scene::Scene;
 use crate::verdict::{Verdict, Violation, ensure};
 
-/// What each object has. A reader takes one of them, and there are never so many readers.
+/// The units of each resource. A shared holder takes one, and there are always fewer shared holders than units.
 const UNITS: u64 = 1000 * PERMITS;
 
-/// A stay, and what it asked for.
+/// A logged claim and its requested terms.
 struct Claim<'a> {
     stay: &'a Stay<'a>,
     terms: Terms,
@@ -32,7 +32,7 @@ impl Claim<'_> {
         }
     }
 
-    /// The least is the head of the line.
+    /// The sort key. The lowest is the head of the wait queue.
     fn rank(&self) -> (Reverse<u8>, Revision) {
         (
             Reverse(if let Terms::Priority(priority) = self.terms { priority } else { 0 }),
@@ -71,7 +71,7 @@ pub fn check(scene: &Scene, rules: &Rules, stays: &[Stay], visits: &[Visit<Terms
     tokens_fence(scene, subject, stays)
 }
 
-/// Of the claims that are there at a revision.
+/// Checks the grant order of the claims that exist at a revision.
 fn is_in_order(Rules { subject, prompt, .. }: &Rules, claims: &[&Claim], at: Revision) -> Verdict {
     let used = |name: &str| -> u64 {
         claims.iter().filter(|it| it.stay.name == name && it.stay.holds(at)).map(|it| it.units()).sum()
@@ -81,7 +81,7 @@ fn is_in_order(Rules { subject, prompt, .. }: &Rules, claims: &[&Claim], at: Rev
         line.all(|other| claim.rank() <= other.rank())
     };
     for claim @ Claim { stay, .. } in claims {
-        // On several locks at once, or it alone.
+        // The claim is on one lock, or on several that are acquired together.
         let mut parts = claims.iter().filter(|part| part.stay.came.revision == stay.came.revision);
         if stay.waits(at) {
             let is_due = parts.all(|part| is_first(part) && used(&part.stay.name) + part.units() <= UNITS);
@@ -105,7 +105,7 @@ fn tokens_rise(subject: &str, stays: &[Stay]) -> Verdict {
     let mut grants: Vec<_> = stays.iter().filter_map(|stay| Some((stay.granted?, stay))).collect();
     grants.sort_by_key(|(entry, stay)| (entry.revision, stay.token));
     for ((before, former), (entry, stay)) in grants.iter().zip(grants.iter().skip(1)) {
-        // Locks that are taken together have one token. At level 1 all grants of an entry have.
+        // Locks acquired together share a token. At feature level 1, all grants of an entry do.
         let is_one = former.came.revision == stay.came.revision
             || (before.revision == entry.revision && entry.level < Level::TWO);
         ensure!(former.token < stay.token || is_one, "L1", subject, "{stay} follows {former}");
@@ -113,7 +113,7 @@ fn tokens_rise(subject: &str, stays: &[Stay]) -> Verdict {
     Ok(())
 }
 
-/// An entry that shows a token does something if that is good, and is refused if not.
+/// Checks that an entry with a fencing token succeeds if the token is valid and is rejected otherwise.
 fn tokens_fence(scene: &Scene, subject: &str, stays: &[Stay]) -> Verdict {
     let mut fences = BTreeMap::new();
     for entry in scene.ledger().entries.iter().filter(|entry| !entry.reply.replayed) {
@@ -144,7 +144,7 @@ fn tokens_fence(scene: &Scene, subject: &str, stays: &[Stay]) -> Verdict {
     Ok(())
 }
 
-/// The token that an entry shows: by which rule, for which object, and as which session if it names one.
+/// The fencing token in an entry, with the applicable rule, the resource, and the session if one is named.
 fn shown(entry: &Entry) -> Option<(&'static str, Box<str>, Option<SessionId>, Revision)> {
     use Condition::{Leads, LockHeld, PermitsHeld};
     if let [coracle_store::Condition::Program(guard)] = &entry.command.as_ref()?.guards[..]
@@ -176,7 +176,7 @@ fn asked(entry: &Entry) -> Option<Terms> {
     }
 }
 
-/// Who hands its hold on, if the entry is a transfer.
+/// The session that gives up its claim, if the entry is a transfer.
 pub fn giver(entry: &Entry) -> Option<SessionId> {
     match entry.operation()? {
         Lock(lock::Operation::Transfer(it, _)) => Some(it.session),

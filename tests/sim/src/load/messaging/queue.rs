@@ -1,4 +1,4 @@
-//! A queue of any kind, as its callers reach it and as the log shows it.
+//! Adapts a queue of any kind for the workers, and extracts its operations from the log.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use crate::ledger::Entry;
 use crate::scene::Scene;
 use crate::verdict::Verdict;
 
-/// See the module.
+/// A handle to the queue under test.
 #[derive(Clone, Copy)]
 pub struct Queue {
     name: &'static str,
@@ -61,13 +61,13 @@ impl Queue {
     }
 }
 
-/// One with nothing special.
+/// A message with default options.
 pub fn message(value: Value) -> Message {
     let (priority, group, delay, ttl, dedup_id, headers, item) = Default::default();
     Message { value, content_type: ContentType::Binary, priority, group, delay, ttl, dedup_id, headers, item }
 }
 
-/// What an entry asked of this queue, and the outcome unless it was refused.
+/// The operation on this queue in an entry, and its outcome unless it was rejected.
 pub fn on_queue(entry: &Entry, name: &str) -> Option<(Operation, Option<Outcome>)> {
     let (recipes::Operation::Queue(operation), outcome) = asked(entry)? else { return None };
     let queue = match &operation {
@@ -191,7 +191,7 @@ mod tests {
     use crate::load::messaging::PATIENCE;
     use crate::{Plan, Wishes, live};
 
-    /// A stream renewed its session only when it had nothing else to do.
+    /// Regression: a stream renewed its session only when it was idle.
     #[test]
     fn a_busy_stream_outlives_its_ttl() {
         static LOAD: Load = Load { name: "busy", run: |scene| Box::pin(consume_a_backlog(scene)) };

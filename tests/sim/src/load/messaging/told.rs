@@ -1,4 +1,4 @@
-//! What workers were told, compared with the log. Whether the log itself is right is for the model of each load.
+//! Compares the workers' responses with the log. Each workload's model checks the log itself.
 
 use coracle_recipes::topic::Settle;
 
@@ -6,7 +6,7 @@ use super::{PATIENCE, Source, Workers, is_taken_back};
 use crate::verdict::{Verdict, Violation, ensure};
 
 impl<S: Source> Workers<'_, S> {
-    /// Subscriptions promise the same as queues here, so the letters are those of queues.
+    /// Checks the responses. Subscriptions have the same guarantees as queues here, so the queue rule IDs are used.
     pub fn judge(&self) -> Verdict {
         let (ledger, name, got) = (self.scene.ledger(), self.source.name(), self.got.borrow());
         let (mut handed, mut settled, mut taken_back) = (Vec::new(), Vec::new(), Vec::new());
@@ -15,7 +15,7 @@ impl<S: Source> Workers<'_, S> {
             handed.extend(logged.handed.into_iter().map(|job| (entry, job)));
             for (receipt, _) in logged.receipts.into_iter().filter(|(_, was_current)| *was_current) {
                 match &logged.how {
-                    // Workers always say why.
+                    // Workers always give a reason, so a nack without one came from a node.
                     Settle::Nack(nack) if nack.reason.is_empty() => taken_back.push(receipt),
                     how => settled.push((receipt, how.clone())),
                 }
@@ -30,7 +30,7 @@ impl<S: Source> Workers<'_, S> {
                 name,
                 "{job:?} arrived twice"
             );
-            // A stream that is resumed begins by giving back what it has.
+            // A resumed stream starts by requeuing its deliveries.
             let stays = *on_stream || !taken_back.contains(&job.receipt);
             ensure!(stays, "Q4", name, "a worker got {job:?}, and a node gave it back as if nobody had");
             self.scene.count(if *on_stream {

@@ -19,7 +19,7 @@ use crate::scene::Scene;
 use crate::story::Time;
 use crate::verdict::{Verdict, Violation};
 
-/// Long enough for the places of vanished receivers to end with their sessions.
+/// Long enough for disconnected receivers to leave the wait queue when their sessions expire.
 const DRAIN: Duration = Duration::from_mins(1);
 
 /// What workers receive from. The calls run at a node.
@@ -59,7 +59,7 @@ pub struct Ask<S: Source> {
     pub max: u32,
     pub wait: Span,
     pub visibility: Option<Millis>,
-    /// Of a private session that the deliveries end with.
+    /// The ttl of a private session to which the deliveries are attached.
     pub ttl: Option<Span>,
     pub at_most_once: bool,
     pub ack: Option<S::Receipt>,
@@ -72,7 +72,7 @@ pub struct Job<S: Source> {
     pub body: Value,
     /// The items of the generation that it stands for, if it does.
     pub items: Vec<Value>,
-    /// It comes back when its visibility ends, and has no session to end with.
+    /// Whether the delivery has no session and is requeued only when its visibility timeout ends.
     pub is_plain: bool,
 }
 
@@ -108,17 +108,17 @@ pub async fn relay<H: Held, T>(
     Ok(())
 }
 
-/// The workers of one source, and what they were told.
+/// The workers of one source and the responses that they received.
 pub struct Workers<'a, S: Source> {
     pub(super) scene: &'a Scene,
     pub(super) source: S,
-    /// What nodes answered calls with, whether or not it arrived.
+    /// The receipts that nodes sent, whether or not they arrived.
     pub(super) said: Rc<RefCell<Vec<S::Receipt>>>,
     /// What arrived, and whether on a stream.
     pub got: RefCell<Vec<(Job<S>, bool)>>,
-    /// What workers were told is done.
+    /// The settlements that nodes confirmed.
     pub(super) settled: RefCell<Vec<(S::Receipt, Settle)>>,
-    /// From when to when somebody waited and got nothing.
+    /// The intervals in which a worker waited and received nothing.
     pub in_vain: RefCell<Vec<(Time, Time)>>,
 }
 
@@ -128,7 +128,7 @@ impl<'a, S: Source> Workers<'a, S> {
         Self { scene, source, said, got, settled, in_vain }
     }
 
-    /// For as long as the scene goes on.
+    /// Runs the workers until the workload ends.
     pub async fn run(&self) {
         let work = async |client: Client| {
             let (dice, mut ack) = (&client.dice, None);
@@ -142,7 +142,7 @@ impl<'a, S: Source> Workers<'a, S> {
                     ack: None,
                 };
                 if dice.chance(if self.source.is_exclusive() { 0.5 } else { 0.08 }) {
-                    // A second stream under the key goes on with the session of the first.
+                    // A second stream with the same key continues the first stream's session.
                     let key = client.key();
                     for _ in 0..dice.draw(1..=2) {
                         let listen =
@@ -162,7 +162,7 @@ impl<'a, S: Source> Workers<'a, S> {
         self.scene.callers("worker", 2..=4, work).await;
     }
 
-    /// In the calm, one careful worker finishes all that is left.
+    /// After the faults, processes all remaining messages with one reliable worker.
     pub async fn drain(&self, rule: &'static str) -> Verdict {
         self.scene.calm().await;
         let (client, source) = (self.scene.client("finisher"), self.source);
@@ -223,7 +223,7 @@ impl<'a, S: Source> Workers<'a, S> {
     async fn work(&self, client: &Client, receipt: S::Receipt) {
         let dice = &client.dice;
         if dice.chance(0.15) {
-            // Some receipt of a little while ago, as a worker has that was paused.
+            // Use a slightly old receipt, as a paused worker would.
             let old = self.got.borrow().iter().nth_back(dice.draw(1..=3)).map(|(job, _)| job.receipt);
             self.settle(
                 client,

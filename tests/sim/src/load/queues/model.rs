@@ -1,4 +1,5 @@
-//! A queue as a list of messages and a line of receivers. Whatever the product keeps an index for is searched here.
+//! Models a queue as a list of messages and a wait queue of receivers. It uses linear searches where the product uses
+//! indexes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,12 +11,12 @@ use coracle_store::{Level, Millis, Revision, SessionId, Timestamp, Value};
 #[derive(Clone, Default)]
 pub struct Model {
     pub config: Config,
-    /// Of the entry that is applied, as are `revision` and `level`.
+    /// The log time of the entry being applied. `revision` and `level` also refer to that entry.
     pub now: Timestamp,
     pub revision: Revision,
     pub level: Level,
     pub messages: BTreeMap<MessageId, Kept>,
-    /// What each dead letter says, and how often it was delivered.
+    /// The body and the delivery count of each dead letter.
     pub dead: BTreeMap<MessageId, (Value, u32)>,
     pub line: BTreeMap<Ticket, Receiver>,
     /// Receivers that were assigned something, and until when they may collect it.
@@ -67,7 +68,7 @@ pub struct Receiver {
     pub terms: Terms,
 }
 
-/// What time brings. Things that are due at the same moment happen in this order.
+/// Timer events. Events that are due at the same time occur in this order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Due {
     Delay(MessageId),
@@ -142,7 +143,7 @@ impl Model {
         self.consumer.is_none() || self.consumer == receiver.session
     }
 
-    /// Give what is ready to those who have waited longest.
+    /// Assigns ready messages to the receivers that have waited longest.
     pub fn assign(&mut self) {
         if self.config.single_active && self.consumer.is_none() {
             self.consumer = self.line.values().next().and_then(|first| first.session);
@@ -171,7 +172,7 @@ impl Model {
         self.messages.remove(&id);
     }
 
-    /// A delivery that only its session bounds stays so, unless a span is named.
+    /// Extends a delivery. One that is limited only by its session stays so unless `span` is given.
     pub fn renew(&mut self, id: MessageId, span: Option<Millis>) {
         let end = self.now.after(span.unwrap_or(self.config.visibility));
         if let State::InFlight { until, .. } = &mut self.kept(id).state {
@@ -179,7 +180,7 @@ impl Model {
         }
     }
 
-    /// A delivery has failed: the message goes back to its place, waits, or dies.
+    /// Handles a failed delivery: the message is requeued, backs off, or becomes a dead letter.
     pub fn fail(&mut self, id: MessageId, how: &Nack) {
         if self.expire(id) {
             return;
@@ -202,7 +203,7 @@ impl Model {
         }
     }
 
-    /// A receiver waits no more. Nobody has seen what it was assigned.
+    /// Removes a receiver from the wait queue. No client has seen the messages assigned to it.
     pub fn leave(&mut self, ticket: Ticket) {
         self.line.remove(&ticket);
         self.called.remove(&ticket);
@@ -221,7 +222,7 @@ impl Model {
         self.those(|state| matches!(state, State::InFlight { session, .. } if session == Some(holder)))
     }
 
-    /// The receivers of a session lose what they were assigned, and stand in line again.
+    /// Cancels the assignments of a session's receivers and returns the receivers to the wait queue.
     fn recall(&mut self, session: SessionId) {
         for (ticket, (receiver, _)) in self.called.clone() {
             if receiver.session == Some(session) {
@@ -231,7 +232,7 @@ impl Model {
         }
     }
 
-    /// The one consumer let a message time out: the next in line takes over, if there is one.
+    /// The single active consumer let a message time out, so the next waiter takes over, if there is one.
     fn depose(&mut self, session: SessionId) {
         let Some(next) = self.line.values().find(|it| it.session != Some(session)) else { return };
         self.consumer = next.session;
@@ -241,7 +242,7 @@ impl Model {
         }
     }
 
-    /// Do what is due, one thing after the other.
+    /// Runs the due timers in order.
     pub fn advance(&mut self) {
         while let Some((_, due)) = self.next().filter(|(at, _)| *at <= self.now) {
             match due {
@@ -254,7 +255,7 @@ impl Model {
                     }
                 }
                 Due::Uncollected(ticket) => {
-                    // Its node seems to be down, so all who wait there leave the line.
+                    // The receiver's node seems to be down, so all of that node's receivers leave the wait queue.
                     let node = self.called[&ticket].0.terms.node;
                     self.line.retain(|_, it| node.is_none() || it.terms.node != node);
                     self.leave(ticket);

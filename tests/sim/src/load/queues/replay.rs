@@ -1,4 +1,4 @@
-//! The log, entry by entry, beside the model: both must answer, hand out, remove and count the same.
+//! Replays the log against the queue model. Replies, deliveries, removals and counts must all match.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::load::messaging::{PATIENCE, Queue, advances, ended, is_taken_back, on
 use crate::scene::Scene;
 use crate::verdict::{Verdict, Violation, ensure};
 
-/// What a queue counts at a revision.
+/// A queue's statistics at a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counts {
     at: Revision,
@@ -47,7 +47,7 @@ impl Counts {
     }
 }
 
-/// See the module.
+/// The state of a replay of the log against the model.
 pub struct Replay<'a> {
     scene: &'a Scene,
     queue: Queue,
@@ -119,7 +119,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// While the cluster is whole, a receiver collects in time or has left the line.
+    /// Checks that in a healthy cluster a receiver collects its messages in time or leaves the wait queue.
     fn has_no_ghost(&self, entry: &Entry) -> Verdict {
         let ledger = self.scene.ledger();
         let late = self.model.called.iter().filter(|(_, (_, until))| *until <= entry.time);
@@ -303,7 +303,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Which rule it breaks to hand this message out now.
+    /// The violation caused by delivering this message now.
     fn out_of_turn(&self, id: MessageId) -> Violation {
         let (rule, why) = match self.model.messages.get(&id).map(|it| it.state) {
             None => ("Q3", "after it was finished"),

@@ -1,4 +1,4 @@
-//! A service as a table: after each entry of the log its events must have told exactly these rows.
+//! Models a service as a table. After each log entry, the events so far must describe exactly these rows.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ struct Row {
     generation: Revision,
     session: SessionId,
     status: Status,
-    /// Its session has expired, and at this log time it goes.
+    /// The log time at which the instance is removed, if its session has expired.
     leaves: Option<Timestamp>,
 }
 
@@ -74,7 +74,7 @@ pub fn check(scene: &Scene) -> Verdict {
 }
 
 impl Table {
-    /// Answers what to count.
+    /// Applies an operation and returns the name of the coverage counter to increment.
     fn operate(&mut self, operation: Operation, generation: Revision) -> Result<&'static str, Refusal> {
         match operation {
             Operation::Configure(_, settings) => {
@@ -115,7 +115,7 @@ impl Table {
         }
     }
 
-    /// A session ends. True if an instance lived by it.
+    /// Ends a session. Returns whether an instance was attached to it.
     fn lose(&mut self, session: SessionId, entry: &Entry) -> bool {
         let Some((id, row)) = self.rows.extract_if(.., |_, row| row.session == session).next() else {
             return false;

@@ -1,4 +1,4 @@
-//! Callers that list and pick instances. Both must agree with what a watch has told up to their revision (D2).
+//! Clients that list and pick instances. Both results must agree with the watch events up to their revision (D2).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,7 @@ async fn list(reader: &Reader<'_>, filter: Filter) -> Verdict {
     Ok(())
 }
 
-/// A pick has as many different healthy instances as were wished for, if there are so many.
+/// Checks that a pick returns the requested number of distinct healthy instances, if that many exist.
 async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
     let (dice, asked) = (&reader.client.dice, filter.clone());
     let (strategy, count, excluded) = (dice.pick(&STRATEGIES), dice.draw(1..=3), dice.pick(&IDS));

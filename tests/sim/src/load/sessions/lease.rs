@@ -1,4 +1,4 @@
-//! A session as its owner knows it, held against its end in the ledger.
+//! Compares a session as its owner sees it with its end in the ledger.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::scene::Scene;
 use crate::story::{self, Time};
 use crate::verdict::{Verdict, ensure};
 
-/// How long a session may outlive its ttl in a whole cluster.
+/// How long a session may outlive its ttl in a healthy cluster.
 const SLACK: Duration = Duration::from_secs(3);
-/// The ways to say that it has ended.
+/// The error codes that report an ended session.
 const OVER: [Code; 5] = [
     Code::SessionExpired,
     Code::SessionNotFound,
@@ -23,7 +23,7 @@ const OVER: [Code; 5] = [
     Code::InstanceReplaced,
 ];
 
-/// Which rule is broken if it ends too early, too late, or is wrongly said to be alive or over.
+/// The rules violated if a session ends too early, ends too late, or is wrongly reported as alive or ended.
 #[derive(Clone, Copy)]
 pub struct Rules {
     pub early: &'static str,
@@ -31,20 +31,20 @@ pub struct Rules {
     pub over: &'static str,
 }
 
-/// See the module.
+/// A session as its owner sees it.
 pub struct Lease<'a> {
     pub scene: &'a Scene,
     rules: Rules,
     subject: String,
     pub session: SessionId,
     ttl: Duration,
-    /// It was promised not to expire before.
+    /// The session is guaranteed not to expire before this time.
     pub until: Time,
-    /// Its owner has not tried to renew it since.
+    /// The time of the owner's last renewal attempt.
     pub tried: Time,
-    /// Somebody may have asked for its end.
+    /// Whether a client may have requested the end of the session.
     pub may_be_ended: bool,
-    /// Its owner was told so.
+    /// Whether the owner was told that the session has ended.
     pub is_over: bool,
 }
 
@@ -66,7 +66,7 @@ impl<'a> Lease<'a> {
         (self.until + dice.millis(0..=120)).saturating_sub(story::now() + Duration::from_millis(20))
     }
 
-    /// A renewal, which answers how long it is good for.
+    /// Records a renewal, whose response says how long the session remains valid.
     pub fn renewed(&mut self, call: &Call<Duration>) -> Verdict {
         self.tried = call.answered;
         if let Some(valid_for) = call.yes() {
@@ -115,7 +115,7 @@ impl<'a> Lease<'a> {
         Ok(())
     }
 
-    /// Wait for its end, now that nobody renews it.
+    /// Waits for the session to expire after renewals have stopped.
     pub async fn ends_in_time(&self) -> Verdict {
         let Self { scene, rules, subject, session, ttl, until, tried, .. } = self;
         loop {

@@ -1,4 +1,4 @@
-//! The sessions of all loads as two tables: who lives, and which key belongs to whom (S3, S4).
+//! Models the sessions of all workloads as two tables: the live sessions, and the owner of each key (S3, S4).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

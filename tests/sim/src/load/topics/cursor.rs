@@ -1,4 +1,5 @@
-//! The subscription as one state for each message, beside the log: it delivers in order until a message is finished (P2).
+//! Models the subscription as one state per message. It delivers in order, and redelivers until a message is finished
+//! (P2).
 
 use coracle_recipes::topic::{Nack, Operation, Outcome, Receipt, Receive, Received, Settle, is_pattern};
 use coracle_store::{Level, SessionId, Timestamp};
@@ -16,7 +17,7 @@ struct Cursor<'a> {
     scene: &'a Scene,
     subscription: Subscription,
     letters: Vec<Letter<'a>>,
-    /// Of an exclusive subscription.
+    /// The active consumer of an exclusive subscription.
     consumer: Option<SessionId>,
 }
 
@@ -24,7 +25,7 @@ struct Letter<'a> {
     message: &'a Published,
     state: State,
     deliveries: u64,
-    /// Its loss was told, or need not be.
+    /// Whether the message's loss was reported, or does not need to be.
     is_excused: bool,
 }
 
@@ -152,7 +153,7 @@ impl Cursor<'_> {
         for it in self.letters.iter_mut().take_while(|it| it.message.revision <= entry.revision) {
             let body = &it.message.body;
             if !it.message.is_kept_at(entry.revision) {
-                // Level 1 tells of a loss by its position alone, which misses some.
+                // Feature level 1 reports a loss by position only, which misses some losses.
                 it.is_excused |=
                     gap.is_some_and(|gap| it.message.is_in(subject, gap)) || entry.level < Level::TWO;
                 ensure!(

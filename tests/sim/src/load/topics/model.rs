@@ -1,4 +1,5 @@
-//! The topics as one list of all that was ever published. Numbers have no holes, and a message goes only by a bound.
+//! Models the topics as one list of all published messages. Sequence numbers have no gaps, and only a retention limit
+//! removes a message.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ pub struct Published {
     pub body: Value,
     /// The revision that dropped it.
     pub gone: Option<Revision>,
-    /// Whoever has not read it must be told. Not so if a newer value of its key took its place.
+    /// Whether readers that missed the message must be notified. They need not be if a newer value for its key replaced
+    /// it.
     pub is_loss: bool,
     topic: Box<str>,
     key: Option<Box<str>>,
@@ -32,7 +34,7 @@ pub struct Published {
 }
 
 impl Published {
-    /// As the readers of a subject count.
+    /// The message's position as seen by readers of `subject`.
     pub fn position(&self, subject: &str) -> u64 {
         if is_pattern(subject) { self.revision.0 } else { self.seq }
     }
@@ -46,7 +48,7 @@ impl Published {
     }
 }
 
-/// What an entry asked of topics, and the outcome unless it was refused.
+/// The topic operation in an entry, and its outcome unless it was rejected.
 pub fn on_topics(entry: &Entry) -> Option<(Operation, Option<Outcome>)> {
     let (recipes::Operation::Topic(operation), outcome) = asked(entry)? else { return None };
     Some((operation, outcome.and_then(Operation::outcome)))

@@ -1,4 +1,5 @@
-//! Readers that keep their own place. They follow streams and read pages, stay away for a while, and go on at any node.
+//! Topic readers that track their own offset. They follow streams, read pages, disconnect for a while and resume on any
+//! node.
 
 use std::time::Duration;
 
@@ -24,13 +25,13 @@ use crate::verdict::{Verdict, ensure};
 struct News {
     gap: Option<(u64, u64)>,
     messages: Vec<(u64, Value)>,
-    /// Where to go on.
+    /// The position to resume from.
     after: u64,
     /// Nothing more was published up to this revision.
     complete: Option<Revision>,
 }
 
-/// See the module.
+/// A reader and everything that it has received.
 pub struct Reader {
     name: String,
     subject: &'static str,
@@ -83,14 +84,14 @@ impl Reader {
         reader
     }
 
-    /// It got each message once and in order, or was told of its loss before it went past it.
+    /// Checks that the reader got each message once and in order, or was notified of its loss before moving past it.
     pub fn judge(&self, scene: &Scene, model: &Model) -> Verdict {
         let Self { name, subject, .. } = self;
         let all = model.of(subject);
         let (mut ahead, mut gaps) = (&all[..], Vec::new());
         for (at, news) in &self.news {
             if let Some(gap) = news.gap {
-                // A gap does not move the reader's place, so the next request may be told of it again.
+                // A gap does not advance the reader's position, so the next request may report it again.
                 let is_true = ahead.iter().any(|it| it.is_loss && it.is_in(subject, gap));
                 ensure!(
                     is_true,
@@ -135,7 +136,7 @@ impl Reader {
         Ok(())
     }
 
-    /// While the cluster is whole, whoever listens gets what is published at once.
+    /// Checks that in a healthy cluster a waiting reader receives new messages immediately.
     fn was_woken(&self, scene: &Scene, revision: Revision, arrived: Time) -> Verdict {
         let published = scene.ledger().made(revision).map_or(arrived, |entry| entry.at);
         let due = published + PATIENCE / 2;
@@ -195,7 +196,8 @@ mod tests {
     use crate::load::messaging::achieve;
     use crate::{Plan, Wishes, live};
 
-    /// Losses have no numbers at level 1, and a stream looked for a gap only when the number rose.
+    /// Regression: losses are not numbered at feature level 1, and a stream checked for a gap only when that number
+    /// rose.
     #[test]
     fn a_follower_is_told_each_gap_at_level_1() {
         static LOAD: Load = Load { name: "behind", run: |scene| Box::pin(fall_behind(scene)) };

@@ -1,4 +1,4 @@
-//! The subscription, as its workers reach it and as the log shows it.
+//! Adapts the subscription for the workers, and extracts its operations from the log.
 
 use coracle_app::hold::Hold;
 use coracle_app::read::Freshness;
@@ -17,7 +17,7 @@ use crate::load::messaging::{Ask, Job, Logged, Source, achieve, relay};
 
 pub const VISIBILITY: Millis = Millis(1200);
 
-/// See the module.
+/// A handle to the subscription under test.
 #[derive(Debug, Clone, Copy)]
 pub struct Subscription {
     pub subject: &'static str,

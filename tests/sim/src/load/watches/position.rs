@@ -1,4 +1,4 @@
-//! A watcher as a position in the ledger: each frame must tell exactly what comes next there.
+//! Models a watcher as a position in the ledger. Each frame must contain exactly what comes next.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,20 +11,20 @@ use crate::scene::Scene;
 use crate::story::{self, Time};
 use crate::verdict::{Verdict, Violation, ensure};
 
-/// How soon a whole cluster tells of a change.
+/// How soon a healthy cluster reports a change.
 pub const PROMPT: Duration = Duration::from_secs(1);
 
 pub type Frame = follow::Frame<Items, Vec<Arc<Change>>>;
 
-/// See the module.
+/// A watcher's position in the ledger.
 pub struct Position<'a> {
     pub(super) scene: &'a Scene,
     name: String,
     pub(super) subject: &'static str,
     pub(super) keys: Selection,
-    /// It knows all up to here.
+    /// The watcher has seen everything up to this revision.
     pub(super) after: Revision,
-    /// It has asked for what there is, or was told of a gap.
+    /// Whether the watcher requested the current state or was notified of a gap.
     pub(super) awaits_snapshot: bool,
 }
 
@@ -90,7 +90,7 @@ impl<'a> Position<'a> {
         Ok(())
     }
 
-    /// The revision that it must be told next, and when that was made.
+    /// The next revision that the watcher must receive, and when it was created.
     fn next(&self) -> Option<(Revision, Time)> {
         self.scene
             .ledger()
@@ -99,7 +99,7 @@ impl<'a> Position<'a> {
             .map(|(entry, _)| (entry.revision, entry.at))
     }
 
-    /// It is told that nothing else has happened up to a revision.
+    /// Checks a report that nothing else happened up to a revision.
     pub(super) fn pass(&mut self, rule: &'static str, to: Revision) -> Verdict {
         let Self { name, subject, after, .. } = &*self;
         let furthest =
@@ -116,7 +116,7 @@ impl<'a> Position<'a> {
         Ok(())
     }
 
-    /// It is told that what it needs is gone.
+    /// Checks a report that the needed history was compacted.
     pub(super) fn is_compacted(&self) -> Verdict {
         let Self { scene, name, subject, after, .. } = self;
         ensure!(
@@ -128,7 +128,7 @@ impl<'a> Position<'a> {
         Ok(())
     }
 
-    /// It has listened since some time, and so must know what is not quite new.
+    /// Checks that a watcher connected since `since` has received all but the most recent changes.
     pub(super) fn is_not_behind(&self, since: Time) -> Verdict {
         let Some((revision, made)) = self.next() else { return Ok(()) };
         let due = story::now().saturating_sub(PROMPT);
