@@ -1,4 +1,4 @@
-//! Rules on three nodes: changed under load, through a node that is behind, over kill -9.
+//! Tests access rules on three nodes: changed under load, checked by a lagging node, and across `kill -9`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

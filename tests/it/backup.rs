@@ -1,4 +1,4 @@
-//! Backups: what is in them, from which node, and that nothing but a whole one ever looks like one.
+//! Tests what a backup contains, which nodes can serve it, and that an incomplete file never looks like a valid backup.
 
 mod broken;
 mod incarnations;
@@ -162,8 +162,8 @@ async fn what_is_no_place_for_a_file_is_named_and_left_alone() {
     let _socket = std::os::unix::net::UnixListener::bind(folder.join("socket")).unwrap();
     fails(folder, url, "snapshot save absent/a.snap", 1, "path=absent").await;
     fails(folder, url, "snapshot save socket", 2, "would be replaced").await;
-    fails(folder, url, "snapshot save real --keep 2", 2, "go with a directory").await;
-    fails(folder, url, "snapshot save - --every 1h", 2, "go with a directory").await;
+    fails(folder, url, "snapshot save real --keep 2", 2, "require a directory").await;
+    fails(folder, url, "snapshot save - --every 1h", 2, "require a directory").await;
     fails(folder, url, "snapshot save real/below --every 1h", 1, "cannot make the directory").await;
     assert_eq!(fs::read(folder.join("real")).unwrap(), b"old");
     printed(folder, url, "snapshot save link").await;

@@ -1,5 +1,5 @@
-//! Barriers in use while leaders are killed: nobody passes too early, nobody is left behind, and one too many goes to the
-//! next generation. B1 and B2.
+//! Tests barriers while leaders are killed (rules B1 and B2). No party passes early or is left behind, and a surplus
+//! party moves to the next generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! The short measurement that users have.
+//! Tests the `coracle bench` command.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! The command line against a node: what one command makes, another lists.
+//! Tests the command line against a node: objects that one command creates are listed by another.
 
 use std::process::Command;
 

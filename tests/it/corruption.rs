@@ -1,4 +1,5 @@
-//! Damage on disk: a torn end is normal after a crash, anything else is refused with a clear message.
+//! Tests damaged data directories. A torn log tail is normal after a crash; on any other damage the node refuses to
+//! start, with a clear message.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! kill -9 under mixed load: nothing acknowledged is lost, nothing is applied twice, all nodes agree.
+//! Tests `kill -9` under mixed load. No acknowledged write is lost, none is applied twice, and all nodes agree.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A node without a majority: an honest no within its deadline, never a yes.
+//! Tests that a node without a majority returns an error within the request's deadline, and never reports success.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! More clients than the system allows open files: the log needs some, too.
+//! Tests that clients cannot use up the open file limit, because the log needs file descriptors too.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

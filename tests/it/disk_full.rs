@@ -1,6 +1,7 @@
-//! A disk that is full: no to what grows, yes to what gives back, and no restart needed when there is room again.
+//! Tests a full disk. The node rejects writes that add data, accepts those that free resources, and recovers without a
+//! restart once there is space.
 //!
-//! Needs a file system of its own, so the right to mount one; where there is none these say so and prove nothing.
+//! These tests need the privilege to mount a file system. Without it, they are reported as skipped.
 
 use std::time::Duration;
 

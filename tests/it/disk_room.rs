@@ -1,6 +1,7 @@
-//! A disk that a node fills by itself: deleting makes room, a snapshot waits for it, and the node stops when it is told to.
+//! Tests a disk that a node fills with its own data. Deletes free space, a snapshot waits for space, and the node still
+//! shuts down on request.
 //!
-//! The limits of the log are small, so that minutes of writes fit here; what happens is the same.
+//! The log limits are set low so that the tests are short. The behavior is the same as with the defaults.
 
 use std::time::{Duration, Instant};
 
@@ -183,7 +184,7 @@ async fn a_snapshot_waits_for_room() {
     let Some(disk) = SmallDisk::in_memory(new.data(), 28) else { return };
     new.start();
     wait::until("it finds no room", Duration::from_secs(40), || async {
-        anyhow::ensure!(new.log().contains("no room for a snapshot"), "not yet");
+        anyhow::ensure!(new.log().contains("not enough disk space to install a snapshot"), "not yet");
         anyhow::Ok(())
     })
     .await;

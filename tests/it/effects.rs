@@ -1,4 +1,4 @@
-//! What a problem says of its effect is so: `none` leaves nothing behind, and what may be left is `unknown`.
+//! Tests the `effect` field of errors: `none` means that nothing was changed, and a possible change is `unknown`.
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::{Http, Reply};

@@ -1,4 +1,4 @@
-//! An election in use while leaders of the cluster are killed: one leader for each token, and everybody is told.
+//! Tests an election while Raft leaders are killed. Each fencing token has one leader, and observers see every change.
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::load::elections::{ELECTION, ElectionLoad};

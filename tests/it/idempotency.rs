@@ -1,4 +1,4 @@
-//! A retry with its Idempotency-Key has one effect, through any node, leader change or restart.
+//! Tests that a request retried with its `Idempotency-Key` is applied once, across nodes, leader changes and restarts.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Data directories that are not what their node believes: wiped, rolled back, foreign, swapped.
+//! Tests data directories that do not match their node: wiped, rolled back, swapped, or from another cluster.
 
 use std::fs;
 use std::time::Duration;
@@ -31,7 +31,7 @@ async fn a_wiped_directory_under_the_old_name_is_refused() {
     cluster.nodes[wiped].kill9();
     fs::remove_dir_all(cluster.nodes[wiped].data()).expect("wiped");
     let said = cluster.nodes[wiped].refuses_to_start().await;
-    assert!(said.contains("refused by member"), "{said}");
+    assert!(said.contains("rejected by member"), "{said}");
     write(&cluster, leader, "after").await;
 }
 
@@ -51,7 +51,7 @@ async fn a_rolled_back_directory_is_refused() {
     cluster.nodes[node].kill9();
     files::restore(&copy, cluster.nodes[node].data());
     let said = cluster.nodes[node].refuses_to_start().await;
-    assert!(said.contains("refused by member"), "{said}");
+    assert!(said.contains("rejected by member"), "{said}");
     write(&cluster, leader, "after").await;
 }
 

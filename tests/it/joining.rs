@@ -1,4 +1,4 @@
-//! One line to join a cluster: what is missing is found out, what passes is waited for, what does not ends it.
+//! Tests `--join`. The node discovers omitted settings, retries after transient errors, and exits on permanent ones.
 
 use std::fs;
 use std::path::Path;
@@ -31,7 +31,7 @@ async fn who_joins_waits_for_the_cluster_and_says_for_what() {
     let urls = format!("{nobody},{}", cluster.nodes[0].url());
     let mut node = Node::new("n2", cluster.folder()).with(&["--join", &urls]);
     node.start();
-    says(&mut node, "nobody listens at").await;
+    says(&mut node, "connection refused at").await;
     assert!(node.log().contains(&nobody), "{}", node.log());
     // Whoever waits can be told to stop.
     node.terminate().await;
@@ -57,10 +57,10 @@ async fn what_is_no_node_of_the_cluster_is_named() {
     let cluster = Cluster::start(1).await;
     let peers = format!("http://{}", cluster.nodes[0].peer_address());
     let mut node = Node::new("n2", cluster.folder()).with(&["--join", &peers]);
-    assert!(node.refuses_to_start().await.contains("port for peers"));
+    assert!(node.refuses_to_start().await.contains("peer port"));
     node.clear_arguments();
     node.add(&["--join", &format!("http://localhost:{}", node.listen)]);
-    assert!(node.refuses_to_start().await.contains("leads to the node that asks"));
+    assert!(node.refuses_to_start().await.contains("points to the joining node itself"));
     assert_eq!(members(&cluster).await.len(), 1);
 
     // Somebody has tried it alone before.
@@ -68,7 +68,7 @@ async fn what_is_no_node_of_the_cluster_is_named() {
     node.restart().await;
     node.terminate().await;
     node.add(&["--join", &cluster.nodes[0].url()]);
-    assert!(node.refuses_to_start().await.contains("cluster of its own"));
+    assert!(node.refuses_to_start().await.contains("holds its own cluster"));
     fs::remove_dir_all(node.data()).expect("ours");
     node.restart().await;
 }
@@ -141,7 +141,7 @@ async fn a_dead_member_is_replaced_by_one_command() {
     let name = cluster.nodes[gone].name.clone();
     let (code, said) = coracle(&url, &format!("cluster replace {name}"));
     assert_eq!(code, Some(4), "{said}");
-    assert!(said.contains("answers"), "{said}");
+    assert!(said.contains("it is still running"), "{said}");
 
     cluster.nodes[gone].kill9();
     // It is called as the dead one, and waits for its place.

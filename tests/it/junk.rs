@@ -1,4 +1,4 @@
-//! Random and foreign bytes on both ports: no panic, no leak, no notice by others.
+//! Tests that random bytes and other protocols on both ports cause no panic, no leak and no effect on other clients.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Locks over nodes, kills and disconnects: one holder, in order, rising tokens, no ghosts.
+//! Tests locks across nodes, kills and disconnects: one holder at a time, grants in arrival order, increasing fencing
+//! tokens, and no orphaned waiters.
 
 use std::time::{Duration, Instant};
 

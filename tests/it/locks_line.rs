@@ -1,4 +1,4 @@
-//! A lock that is held by streams on different nodes.
+//! Tests a lock that is held by streams on different nodes.
 
 use std::time::Duration;
 

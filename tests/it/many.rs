@@ -1,4 +1,4 @@
-//! Many at once: parked requests and open streams cost little, and all are woken.
+//! Tests that many waiting requests and open streams are cheap, and that all of them are woken.
 
 use std::time::{Duration, Instant};
 

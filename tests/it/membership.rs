@@ -1,4 +1,4 @@
-//! Members come by snapshot and go for good, while clients write.
+//! Tests adding members by snapshot and removing them permanently while clients write.
 
 use std::time::Duration;
 

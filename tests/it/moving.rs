@@ -1,5 +1,5 @@
-//! From etcd and back: `import-etcd`, and the snapshot for etcd. A node stands in for a running etcd; real ones are in
-//! `tests/etcd/moving`.
+//! Tests migration from and to etcd: `import-etcd`, and snapshots in etcd's format. A Coracle node stands in for a
+//! running etcd; `tests/etcd/moving` uses a real one.
 
 mod snapshot;
 mod tap;
@@ -129,7 +129,7 @@ async fn a_snapshot_of_etcd_is_imported_and_nothing_is_replaced_unasked() {
     http.put("/v1/kv/other", "ours").send().await.unwrap();
     http.delete("/v1/kv/again").send().await.unwrap();
     let before = contents(http, 0).await;
-    refuses(url, OF_ETCD, &[], 4, "another value or lease: key=thrice").await;
+    refuses(url, OF_ETCD, &[], 4, "a different value or lease: key=thrice").await;
     assert_eq!(contents(http, 0).await, before);
     imports(url, OF_ETCD, &["--overwrite"], json!({"written": 3, "only_here": 1})).await;
     imports(url, OF_ETCD, &[], json!({"written": 0, "unchanged": 127, "only_here": 1})).await;
@@ -167,7 +167,7 @@ async fn a_key_that_is_written_meanwhile_stays_and_the_import_can_be_repeated() 
     let (node, file) = (&cluster.nodes[0], saved(cluster.folder(), many()));
     let quicker = Mishap::Overtaken(node.http().put("/v1/kv/k/603", "ours").into());
     let tap = Tap::to(node.address(), "/v3/kv/txn", 0, quicker).await;
-    refuses(&tap.url, &file, &[], 4, "changed here during the import: key=k/603").await;
+    refuses(&tap.url, &file, &[], 4, "changed in Coracle during the import: key=k/603").await;
     assert_eq!(node.http().get("/v1/kv/k/603").expect(200).await.text(), "ours");
     node.http().delete("/v1/kv/k/603").send().await.unwrap();
     imports(&node.url(), &file, &[], json!({"keys": 703})).await;
@@ -188,18 +188,18 @@ async fn what_cannot_be_imported_is_named() {
     assert_eq!(contents(http, 0).await.keys, []);
     let numbers = json!({"written": 1, "too_large": 1, "lease_ended": 1});
     let said = imports(url, &file, &["--skip-too-large"], numbers).await;
-    assert!(said.contains("its lease has ended at the source: key=orphan"), "{said}");
+    assert!(said.contains("its lease has expired in the source: key=orphan"), "{said}");
 
     let held = std::fs::File::open(&file).unwrap();
     held.lock().unwrap();
-    refuses(url, &file, &[], 1, "etcd is running on this file").await;
+    refuses(url, &file, &[], 1, "a running etcd is using this file").await;
     held.unlock().unwrap();
     std::fs::write(&file, &std::fs::read(OF_ETCD).unwrap()[..10_000]).unwrap();
-    refuses(url, &file, &[], 1, "cut short").await;
+    refuses(url, &file, &[], 1, "truncated").await;
     refuses(url, &format!("{file}.not"), &[], 1, "No such file").await;
-    refuses(url, &format!("{url}/elsewhere"), &[], 3, "etcd: it has no JSON API").await;
+    refuses(url, &format!("{url}/elsewhere"), &[], 3, "etcd: there is no v3 JSON API").await;
     // Everybody on the machine would see these.
-    refuses(url, url, &["--etcd-user", "root:secret"], 2, "a name alone").await;
+    refuses(url, url, &["--etcd-user", "root:secret"], 2, "takes only a name").await;
     refuses(url, url, &["--etcd-user", "root", "--etcd-password", "secret"], 2, "--etcd-password-file").await;
 }
 

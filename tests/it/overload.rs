@@ -1,4 +1,5 @@
-//! More requests than there are places for: refused at once and cheaply, while what gives back is still taken.
+//! Tests that excess requests are rejected immediately and cheaply, while requests that free resources are still
+//! admitted.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! SIGSTOP and SIGCONT: a node that was away does not know it, and still never answers with the past.
+//! Tests `SIGSTOP` and `SIGCONT`. A resumed node does not know that it was paused, but must never return outdated data.
 
 use std::time::Duration;
 

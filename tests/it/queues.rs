@@ -1,4 +1,4 @@
-//! Queues and barrier queues while leaders are killed: nothing lost, nothing acknowledged twice, order kept.
+//! Tests queues and barrier queues while leaders are killed. No message is lost, acknowledged twice or reordered.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! A queue in use while leaders are killed: everything sent is acknowledged once, and is nobody else's meanwhile.
+//! Tests a queue while leaders are killed. Every message is acknowledged once, and has one receiver at a time.
 
 use coracle_tests::check::queues::Verb;
 use coracle_tests::cluster::Cluster;

@@ -1,5 +1,5 @@
-//! A leader that was away for just as long as it takes to replace it: nothing that waits in its sockets, and no answer
-//! that its followers gave before, makes it answer from the past.
+//! Tests a leader that is paused just long enough to be replaced. Neither requests buffered in its sockets nor earlier
+//! responses from its followers may make it return outdated data.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

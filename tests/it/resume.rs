@@ -1,4 +1,5 @@
-//! Every call that waits goes on at another node when its own is killed: with its ticket, in its place, and once.
+//! Tests that every waiting request resumes on another node when its node is killed. It keeps its ticket and position,
+//! and takes effect once.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

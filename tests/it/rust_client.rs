@@ -1,4 +1,5 @@
-//! The Rust client against a real node: claims that share a session, are given up, broken, or dropped in odd places.
+//! Tests the Rust client against a real node, with claims that share a session or are abandoned, broken or dropped in
+//! unusual contexts.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Many keys and many sessions, in a short form; the long one is the program `scale`.
+//! Runs short versions of the measurements with many keys and many sessions. The `scale` program runs the long ones.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Services on real nodes: who renews stays listed through deaths of leaders, who stops is gone in time, and lists, watches
-//! and picks tell the same.
+//! Tests service discovery. A renewed instance stays listed across leader failures, an abandoned one is removed on
+//! time, and lists, watches and picks agree.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Sessions: not early, not late, all at once, and gone for good.
+//! Tests that a session expires neither early nor late, releases everything atomically, and never comes back.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Many sessions of a short ttl while leaders are killed and paused: none ends before its last renewal runs out.
+//! Tests many sessions with short TTLs while leaders are killed and paused. None expires before its last renewal runs
+//! out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

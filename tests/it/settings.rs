@@ -1,4 +1,4 @@
-//! Settings of the cluster: one member's flags are not those of all, and each value can be given back.
+//! Tests cluster settings. One member's flags do not change them, and each setting can be reset to its default.
 
 use std::process::Command;
 
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 const GIB: u64 = 1 << 30;
 /// In the log of a node whose flags are not in force.
-const DIFFERS: &str = "this node is started with another setting than the cluster has";
+const DIFFERS: &str = "this node's flag differs from the cluster setting";
 
 /// Stops a node and starts it with these flags.
 async fn restart(cluster: &mut Cluster, index: usize, flags: &[&str]) {

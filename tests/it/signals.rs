@@ -1,4 +1,4 @@
-//! Signals to a node.
+//! Tests how a node handles signals.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -20,7 +20,7 @@ async fn a_hangup_stops_nothing_and_only_a_further_interrupt_hurries() {
     node.start();
     node.ready().await;
     node.signal(Signal::HUP);
-    says(node, "SIGHUP: certificates").await;
+    says(node, "SIGHUP: reloading certificates").await;
     node.http().get("/readyz").expect(200).await;
 
     let mut slow = TcpStream::connect(node.address()).expect("it listens");

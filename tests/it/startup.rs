@@ -1,4 +1,4 @@
-//! What keeps a node from starting says so, names the thing, and changes nothing.
+//! Tests that a failed start reports its cause, names the offending value, and changes nothing.
 
 use std::fs;
 use std::net::TcpListener;
@@ -162,6 +162,6 @@ async fn the_log_tells_of_a_new_cluster_once_and_of_requests_when_asked() {
     node.restart().await;
     node.terminate().await;
     let log = node.log();
-    assert_eq!(log.matches("a new cluster is founded").count(), 1, "{log}");
+    assert_eq!(log.matches("a new cluster was bootstrapped").count(), 1, "{log}");
     assert!(log.lines().any(|line| line.contains("/v1/kv/a") && line.contains("201")), "{log}");
 }

@@ -1,4 +1,4 @@
-//! Who answers as a member and is none: copied machines, and nodes of other clusters.
+//! Tests nodes that impersonate a member by accident: cloned machines, and nodes of other clusters.
 
 use std::fs;
 use std::time::Duration;

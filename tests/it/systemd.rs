@@ -1,4 +1,4 @@
-//! What a node tells a service manager, heard at a socket like that of systemd.
+//! Tests a node's notifications to a service manager, through a socket like systemd's.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
@@ -166,7 +166,9 @@ async fn a_socket_that_is_none_is_named_and_stops_nothing() {
         node.set_variable("NOTIFY_SOCKET", name);
         node.restart().await;
         node.terminate().await;
-        let is_warning = |line: &str| line.contains("NOTIFY_SOCKET leads to no") && line.contains(cause);
+        let is_warning = |line: &str| {
+            line.contains("cannot reach a service manager at NOTIFY_SOCKET") && line.contains(cause)
+        };
         assert!(node.said().lines().any(is_warning), "{}", node.said());
     }
 }

@@ -1,4 +1,4 @@
-//! TLS on both ports with certificates of this test's own authorities, also by the real curl.
+//! Tests TLS on both ports with generated CAs, including with curl.
 
 use std::process::Command;
 use std::time::Duration;
@@ -144,7 +144,7 @@ async fn peers_trust_their_own_authority_only() {
         (
             "another authority that trusts ours",
             peers(&theirs.issue("eve2"), &ours),
-            "refuses our certificate",
+            "rejects our certificate",
         ),
         ("expired", peers(&ours.issue_expired("old"), &ours), "which has expired"),
         ("plain", Vec::new(), "speaks TLS and this one does not"),
@@ -197,9 +197,9 @@ async fn the_command_line_names_what_does_not_fit() {
         (format!("https://{}", node.address()), &files[..0], "--cacert"),
         (format!("https://{}", node.address()), &files[..2], "requires a client certificate"),
         (format!("https://{}", node.address()), &files[..], "has expired"),
-        (node.address(), &[], "write https://"),
-        (format!("https://{}", node.peer_address()), &files[..2], "write http://"),
-        (node.peer_address(), &[], "port for peers"),
+        (node.address(), &[], "use https://"),
+        (format!("https://{}", node.peer_address()), &files[..2], "use http://"),
+        (node.peer_address(), &[], "peer port"),
     ] {
         for call in [&["kv", "put", "a", "1"][..], &["kv", "watch", "a"]] {
             let output = Command::new(program::path())
@@ -215,8 +215,8 @@ async fn the_command_line_names_what_does_not_fit() {
             );
         }
     }
-    says(node, &["port for clients was refused", "is missing"]).await;
-    says(node, &["port for clients was refused", "expired at 2001"]).await;
+    says(node, &["rejected a connection to the client port", "is missing"]).await;
+    says(node, &["rejected a connection to the client port", "expired at 2001"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,5 @@
-//! Topics in use while leaders are killed and the history is compacted: every reader sees the same, once, in order.
+//! Tests topics while leaders are killed and the history is compacted. Every reader gets the same messages, once and in
+//! order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

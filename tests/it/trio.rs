@@ -1,4 +1,4 @@
-//! `session=`, `ttl=` and `hold=true` mean the same on every family that takes them.
+//! Tests that `session=`, `ttl=` and `hold=true` mean the same for every resource type that accepts them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What nobody reads: the log of a node, and streams. Neither may stop or fill the node.
+//! Tests that an unread log or stream neither blocks a node nor fills its memory.
 
 use std::fs::{self, File};
 use std::io::Read;

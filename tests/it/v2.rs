@@ -1,4 +1,4 @@
-//! etcd's v2 API on real nodes: its clients find the members, and lose no swap, event or expiry with the leader.
+//! Tests the etcd v2 API. Its clients discover the members, and lose no swap, event or expiry when the leader fails.
 
 use std::time::Duration;
 

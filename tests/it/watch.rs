@@ -1,4 +1,4 @@
-//! Watches: every change once, in order, whole, from anywhere, over restarts.
+//! Tests that watches deliver every change once, complete and in order, from any node and across restarts.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A backup of much data: how long it takes, and whether anybody else notices.
+//! Measures how long a large backup takes, and how it affects the latency of other clients.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,23 +15,23 @@ use crate::http::Http;
 use crate::node::Node;
 use crate::{program, wait};
 
-/// Of one transaction: bytes, and keys at most.
+/// The maximum bytes and keys of one transaction.
 const TOGETHER: (usize, usize) = (1 << 20, 128);
-/// After so many the letters repeat. LZ4 looks back 64 KiB.
+/// Length of the random text that values are cut from. It exceeds LZ4's 64 KiB window, so values do not compress.
 const LETTERS: usize = 4 << 20;
-/// Transactions under way at once.
+/// Number of concurrent transactions.
 const LOADERS: usize = 4;
-/// Callers that put and get meanwhile, and their pause between two rounds.
+/// Number of background clients that put and get keys. They sleep for `PAUSE` between rounds.
 const OTHERS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(2);
-/// So long they are timed before.
+/// How long their baseline latency is measured before the backup.
 const BEFORE: Duration = Duration::from_secs(5);
 
-/// How much data: random letters, which LZ4 does not shorten.
+/// The size of the data set. It consists of random letters, which LZ4 cannot compress.
 #[derive(Clone, Copy, Debug)]
 pub struct Backup {
     pub bytes: usize,
-    /// Of each value.
+    /// Size of each value in bytes.
     pub size: usize,
 }
 
@@ -42,7 +42,7 @@ pub struct Figures {
     /// From the start of the command to its end.
     pub saved: Duration,
     pub verified: Duration,
-    /// From the start of the command until a node is ready on what it has made.
+    /// Time from the start of the restore until a node is ready with the restored data.
     pub restored: Duration,
     pub before: Others,
     pub during: Others,
@@ -50,7 +50,7 @@ pub struct Figures {
     pub grown: u64,
 }
 
-/// How the other callers fared.
+/// Latencies of the background clients.
 #[derive(Clone, Copy, Debug)]
 pub struct Others {
     pub rounds: usize,
@@ -133,7 +133,7 @@ impl Backup {
     }
 }
 
-/// Wait until the load is in a checkpoint: writing that would make the time before look worse than it is.
+/// Waits until the data is in a checkpoint, because writing one would distort the baseline latency.
 async fn at_rest(http: &Http) -> Result<()> {
     let loaded = http.get("/v1/cluster").send().await?.number("applied_index");
     wait::until("a checkpoint of the load", 5 * wait::PATIENCE, || async {
@@ -156,7 +156,7 @@ async fn timed(words: &[&str], file: &Path) -> Result<(Duration, Value)> {
     Ok((start.elapsed(), serde_json::from_slice(&output.stdout)?))
 }
 
-/// Time other callers for as long as the work takes.
+/// Measures the latency of background clients while `work` runs.
 async fn beside<T>(http: &Http, work: impl Future<Output = T>) -> Result<(T, Others)> {
     let stop = Arc::new(AtomicBool::new(false));
     let callers: Vec<_> = (0..OTHERS).map(|n| tokio::spawn(call(http.clone(), n, stop.clone()))).collect();
@@ -176,7 +176,7 @@ async fn beside<T>(http: &Http, work: impl Future<Output = T>) -> Result<(T, Oth
     Ok((done, Others { rounds: puts.len(), put_p99: p99(puts), get_p99: p99(gets) }))
 }
 
-/// At least one round.
+/// Times puts and gets until `stop` is set, and at least once.
 async fn call(http: Http, number: usize, stop: Arc<AtomicBool>) -> Result<Vec<(Duration, Duration)>> {
     let (path, mut times) = (format!("/v1/kv/other/{number}"), Vec::new());
     while times.is_empty() || !stop.load(Ordering::Relaxed) {

@@ -1,16 +1,16 @@
-//! Forwarders between the nodes of a cluster, so that they can be cut off from each other while callers reach them all.
+//! Puts forwarders between a cluster's nodes, so that tests can partition them while clients still reach every node.
 
 use crate::cluster::Cluster;
 use crate::forwarder::Forwarder;
 
-/// Where the greeting of a peer has the id of its sender.
+/// Byte range of the sender's member ID in a peer handshake.
 const SENDER: std::ops::Range<usize> = 39..47;
 
-/// One before the peer port of each node.
+/// One forwarder in front of each node's peer port.
 pub struct Cables(Vec<Forwarder>);
 
 impl Cables {
-    /// For a cluster that is prepared. Its nodes lose the arguments that they had.
+    /// Sets up the forwarders for a cluster that is not started yet. This replaces the nodes' extra arguments.
     pub async fn lay(cluster: &mut Cluster) -> Self {
         let (mut cables, mut founders) = (Vec::new(), Vec::new());
         for node in &cluster.nodes {
@@ -31,7 +31,7 @@ impl Cables {
         &self.0[node].address
     }
 
-    /// Nothing passes to or from this node, which is this member. Earlier cuts end.
+    /// Drops all peer traffic to and from `node`, whose member ID is `member`. This replaces earlier partitions.
     pub fn cut_off(&self, node: usize, member: u64) {
         for other in 0..self.0.len() {
             self.cut(member, other);
@@ -39,7 +39,7 @@ impl Cables {
         self.0[node].unplug(|_| true);
     }
 
-    /// Of the connections that are made to this node, only those of this member pass nothing.
+    /// Drops the traffic on connections from `member` to `node`, and restores all other connections to `node`.
     pub fn cut(&self, member: u64, node: usize) {
         self.0[node].unplug(move |first| first.get(SENDER) == Some(&member.to_le_bytes()));
     }

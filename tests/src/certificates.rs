@@ -1,4 +1,4 @@
-//! Certificates made for one test.
+//! Generates CAs, certificates and revocation lists for a test.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Both in one PEM text.
+    /// Returns the certificate and key as one PEM document.
     ///
     /// # Panics
     /// If the files cannot be read.
@@ -70,13 +70,13 @@ impl Authority {
         self.folder.join(format!("{}.pem", self.name))
     }
 
-    /// For 127.0.0.1 and localhost, as a server and as a client.
+    /// Issues a server and client certificate for 127.0.0.1 and localhost.
     #[must_use]
     pub fn issue(&self, name: &str) -> Identity {
         self.issue_with(name, |_| {})
     }
 
-    /// One that was valid until 2001.
+    /// Issues a certificate that expired in 2001.
     #[must_use]
     pub fn issue_expired(&self, name: &str) -> Identity {
         self.issue_with(name, |params| {
@@ -85,7 +85,7 @@ impl Authority {
         })
     }
 
-    /// One that is valid until this year begins.
+    /// Issues a certificate that expires on January 1 of `year`.
     #[must_use]
     pub fn issue_until(&self, name: &str, year: i32) -> Identity {
         self.issue_with(name, |params| params.not_after = date_time_ymd(year, 1, 1))
@@ -97,7 +97,7 @@ impl Authority {
         self.revoke_until(2100, revoked)
     }
 
-    /// The same with the year of the next update.
+    /// Like [`Self::revoke`], with the list's next update due in `year`.
     ///
     /// # Panics
     /// If it cannot be made.

@@ -1,4 +1,4 @@
-//! Some nodes that found a cluster together.
+//! Bootstraps a test cluster of real processes.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,10 +12,10 @@ use crate::log::Log;
 use crate::node::{Node, START};
 use crate::wait;
 
-/// Nodes `n1`, `n2`, … of one cluster, and whoever joined later.
+/// The nodes `n1`, `n2`, … of one cluster, including those that joined later.
 pub struct Cluster {
     pub nodes: Vec<Node>,
-    /// After the nodes, so that it goes when they are gone.
+    /// Declared after `nodes`, so that it is deleted after their processes are killed.
     folder: TempDir,
 }
 
@@ -25,7 +25,7 @@ impl Cluster {
         Self::start_with(count, &[]).await
     }
 
-    /// The same with further arguments of `serve` for all.
+    /// Like [`Self::start`], with extra `serve` arguments for every node.
     pub async fn start_with(count: usize, arguments: &[&str]) -> Self {
         let mut cluster = Self::prepare(count);
         for node in &mut cluster.nodes {
@@ -38,10 +38,10 @@ impl Cluster {
         cluster
     }
 
-    /// Nodes that are not started yet.
+    /// Configures `count` nodes without starting them.
     ///
     /// # Panics
-    /// If there is no place for their files.
+    /// If the temporary directory cannot be created.
     #[must_use]
     pub fn prepare(count: usize) -> Self {
         let folder = TempDir::with_prefix("coracle-test-").expect("a temporary folder");
@@ -75,7 +75,7 @@ impl Cluster {
         self.nodes.iter().map(|node| node.http().clone()).collect()
     }
 
-    /// Index of the node that all running nodes call leader.
+    /// Waits until all running nodes agree on a running leader, and returns its index.
     pub async fn leader(&mut self) -> usize {
         let running: Vec<usize> = (0..self.nodes.len()).filter(|&index| self.nodes[index].runs()).collect();
         let nodes = &self.nodes;
@@ -104,7 +104,7 @@ impl Cluster {
         (0..count).find(|&index| index != leader && self.nodes[index].runs()).expect("a second node")
     }
 
-    /// What happened, as every running node tells it: they must tell the same.
+    /// Reads the event log of every running node, checks that all are equal, and returns it.
     ///
     /// # Panics
     /// If two nodes differ.
@@ -124,7 +124,7 @@ impl Cluster {
         log
     }
 
-    /// Waits until all running nodes are at one revision with one state hash; answers these.
+    /// Waits until all running nodes have the same revision and state hash, and returns both.
     pub async fn converged(&mut self) -> (u64, String) {
         let running: Vec<usize> = (0..self.nodes.len()).filter(|&index| self.nodes[index].runs()).collect();
         let nodes = &self.nodes;

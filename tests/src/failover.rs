@@ -1,4 +1,4 @@
-//! How long nothing is written after the leader is killed, and how long it takes to come back.
+//! Measures the write outage after the leader is killed, and how long the killed node takes to rejoin.
 
 use std::time::{Duration, Instant};
 
@@ -8,15 +8,15 @@ use crate::cluster::Cluster;
 use crate::http::Http;
 use crate::volume::Volume;
 
-/// What is written while a node is away.
+/// The data that is written while a node is down.
 const MISSED: Volume = Volume { keys: 10_000, bytes: 256 };
 
-/// What was measured, each from the shortest to the longest.
+/// The measured durations, each sorted in ascending order.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
     /// From `kill -9` to the next acknowledged write.
     pub pauses: Vec<Duration>,
-    /// From the start of the process to a good `/readyz` and the state of the others.
+    /// Time from the process start until the node is ready and has caught up.
     pub rejoins: Vec<Duration>,
 }
 
@@ -31,7 +31,7 @@ impl std::fmt::Display for Figures {
     }
 }
 
-/// Kills the leader of three nodes so often, at least once, and starts it again each time.
+/// Kills and restarts the leader of three nodes `kills` times, and at least once.
 ///
 /// # Errors
 /// If a write fails while there is a leader.
@@ -40,7 +40,7 @@ pub async fn measure(kills: u32) -> Result<Figures> {
     let (nodes, mut figures) = (cluster.https(), Figures::default());
     for _ in 0..kills.max(1) {
         let leader = cluster.leader().await;
-        // The worst moment: all have just heard from it.
+        // This is the worst case, because the followers have just heard from the leader.
         nodes[leader].put("/v1/kv/probe", "x").send().await?;
         let killed = Instant::now();
         cluster.nodes[leader].kill9();

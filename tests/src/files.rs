@@ -1,9 +1,9 @@
-//! Copies of data directories, and damage to them.
+//! Copies and damages data directories.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Copies a folder with all that is in it.
+/// Copies a directory recursively.
 ///
 /// # Panics
 /// If it cannot.
@@ -20,7 +20,7 @@ pub fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Puts a copy in the place of a folder.
+/// Replaces the directory `place` with a copy of `copied`.
 ///
 /// # Panics
 /// If it cannot.
@@ -29,7 +29,7 @@ pub fn restore(copied: &Path, place: &Path) {
     copy(copied, place);
 }
 
-/// Files below a folder whose name ends so, in order.
+/// Returns the sorted paths of all files below `folder` whose names end with `suffix`.
 ///
 /// # Panics
 /// If the folder cannot be read.
@@ -48,7 +48,7 @@ pub fn ending(folder: &Path, suffix: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Offset behind the last byte of a file that is not zero.
+/// Returns the offset after the file's last non-zero byte.
 ///
 /// # Panics
 /// If it cannot be read.

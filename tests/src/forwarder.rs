@@ -1,4 +1,4 @@
-//! A TCP forwarder on loopback: a balancer, or a cable that can be pulled.
+//! Provides a TCP forwarder on loopback, which acts as a load balancer or as a network link that can fail.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -9,10 +9,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Chooses connections by the first bytes that came on them.
+/// Selects connections by the first bytes received on them.
 type Choice = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-/// See the module. Its connections end when it is dropped.
+/// A TCP forwarder on a loopback port. Dropping it closes its connections.
 pub struct Forwarder {
     pub address: String,
     state: watch::Sender<State>,
@@ -27,7 +27,7 @@ struct State {
 }
 
 impl Forwarder {
-    /// To `HOST:PORT`. If nobody listens there it answers 502, as a proxy does.
+    /// Starts forwarding to `HOST:PORT`. If the target is unreachable, it responds with 502, as a proxy does.
     ///
     /// # Panics
     /// If it cannot listen.
@@ -46,16 +46,16 @@ impl Forwarder {
         Self { address, state, accepting }
     }
 
-    /// Send new connections elsewhere; open ones stay where they are.
+    /// Changes the target for new connections. Open connections are not affected.
     pub fn turn_to(&self, target: String) {
         self.state.send_modify(|state| state.target = target);
     }
 
-    /// From now on nothing passes on the chosen connections, and the target gets no acknowledgement from them, as from a
-    /// machine without power. All others are plugged in again.
+    /// Drops all traffic on the selected connections, including TCP acknowledgements to the target, as if the client's
+    /// machine had lost power. All other connections are restored.
     ///
     /// # Panics
-    /// If the kernel takes no socket filters.
+    /// If the kernel does not support socket filters.
     pub fn unplug(&self, choice: impl Fn(&[u8]) -> bool + Send + Sync + 'static) {
         /// `BPF_RET | BPF_K`: keep so many bytes of each packet.
         const KEEP: u16 = 6;

@@ -1,10 +1,10 @@
-//! What clients asked, what they were told, and when.
+//! Records the clients' requests and responses with their times.
 
 use std::time::Duration;
 
 use crate::replay::Item;
 
-/// What a client asked for.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// A value begins with `op-` and is written by one action only. `if_match` 0 means "must not exist".
@@ -18,7 +18,7 @@ pub enum Action {
         key: String,
         if_match: Option<u64>,
     },
-    /// If the key has this revision of its last change, the puts and deletes happen, otherwise the put of `otherwise`.
+    /// Applies `puts` and `delete` if the guard key has the given `mod_revision`, and the put in `otherwise` if not.
     Txn {
         guard: (String, u64),
         puts: Vec<(String, String)>,
@@ -44,7 +44,7 @@ pub enum Action {
     },
 }
 
-/// What a good answer said.
+/// The content of a successful response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Written { version: u64 },
@@ -63,19 +63,20 @@ pub enum Outcome {
         revision: u64,
         answer: Answer,
     },
-    /// Refused: certainly without an effect. `current` is the key's revision as the refusal told it, at `revision`.
+    /// The request was rejected and had no effect. `current` is the key's revision at `revision`, as the error reported
+    /// it.
     No {
         code: String,
         revision: Option<u64>,
         current: Option<u64>,
     },
-    /// No answer, or one that says that it does not know.
+    /// There was no response, or an error whose effect is unknown.
     Unknown {
         why: String,
     },
 }
 
-/// One action of one client. Times are of one monotonic clock.
+/// One action of one client. All times come from one monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Op {
     pub client: usize,
@@ -88,7 +89,7 @@ pub struct Op {
 }
 
 impl Op {
-    /// The revision of a good answer.
+    /// Returns the revision of a successful response.
     #[must_use]
     pub fn revision(&self) -> Option<u64> {
         match &self.outcome {
@@ -97,7 +98,7 @@ impl Op {
         }
     }
 
-    /// Whether a good answer says that something was changed.
+    /// Returns whether the action succeeded and changed something.
     #[must_use]
     pub fn changed(&self) -> bool {
         let Outcome::Ok { answer, .. } = &self.outcome else { return false };
@@ -124,25 +125,25 @@ impl Op {
     }
 }
 
-/// What a node said of itself.
+/// A node's report of its term and leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// Its id as a member.
+    /// The node's member ID.
     pub node: usize,
     pub term: u64,
     pub leader: Option<String>,
 }
 
-/// All that happened, in no order.
+/// The unordered history of a workload.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     pub ops: Vec<Op>,
-    /// Those of one node are in the order in which it was asked.
+    /// Each node's samples are in chronological order.
     pub samples: Vec<Sample>,
 }
 
 impl History {
-    /// Actions of a kind that were answered well.
+    /// Counts the successful actions of a kind.
     #[must_use]
     pub fn ok(&self, kind: &str) -> usize {
         self.ops.iter().filter(|op| op.kind() == kind && op.revision().is_some()).count()
@@ -153,7 +154,7 @@ impl History {
         self.ops.iter().filter(|op| matches!(op.outcome, Outcome::Unknown { .. })).count()
     }
 
-    /// How many of each kind ended how, for people.
+    /// Returns a human-readable count of the outcomes for each kind of action.
     #[must_use]
     pub fn summary(&self) -> String {
         let mut counts = std::collections::BTreeMap::<_, usize>::new();
@@ -168,7 +169,7 @@ impl History {
         counts.into_iter().map(|(what, count)| format!("{what}: {count}")).collect::<Vec<_>>().join(", ")
     }
 
-    /// The longest time without the end of a good write, between the first and the last one.
+    /// Returns the longest gap between two successful puts.
     #[must_use]
     pub fn longest_pause(&self) -> Duration {
         let writes = self.ops.iter().filter(|op| op.changed() && matches!(op.action, Action::Put { .. }));

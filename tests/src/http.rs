@@ -1,4 +1,4 @@
-//! A client that hides nothing: one request, one reply, no retries.
+//! Provides an HTTP client that sends each request exactly once, without retries.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use reqwest::Method;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 
-/// Longer than a node may take to answer; beyond it the answer is unknown.
+/// The default request timeout, which is longer than a node may take to respond. After it, the outcome is unknown.
 const PATIENCE: Duration = Duration::from_secs(12);
 
-/// Requests to one node.
+/// An HTTP client for one node.
 #[derive(Clone, Debug)]
 pub struct Http {
     base: String,
@@ -26,7 +26,7 @@ impl Http {
         Self::with(base, |builder| builder)
     }
 
-    /// With certificates and the like.
+    /// Creates a client with custom settings, such as certificates.
     ///
     /// # Panics
     /// If the client cannot be made.
@@ -43,7 +43,7 @@ impl Http {
         Self { base: base.to_owned(), client, pace: None }
     }
 
-    /// Each call waits before it is sent, for a random time up to this.
+    /// Delays each request by a random time of up to `pace`.
     #[must_use]
     pub fn paced(self, pace: Duration) -> Self {
         Self { pace: Some(pace), ..self }
@@ -88,15 +88,15 @@ impl Http {
     /// Opens a stream of lines.
     ///
     /// # Errors
-    /// No answer.
+    /// If there is no response.
     pub async fn stream(&self, method: Method, path: &str) -> Result<Frames> {
         self.stream_of(method, path, "").await
     }
 
-    /// The same with a body.
+    /// Like [`Self::stream`], with a request body.
     ///
     /// # Errors
-    /// No answer.
+    /// If there is no response.
     pub async fn stream_of(&self, method: Method, path: &str, body: impl Into<Bytes>) -> Result<Frames> {
         let line = format!("{method} {}{path}", self.base);
         let sent = self.client.request(method, format!("{}{path}", self.base)).body(body.into()).send();
@@ -143,7 +143,7 @@ impl Call {
         self
     }
 
-    /// How long to wait for the whole answer.
+    /// Sets the timeout for the whole response.
     #[must_use]
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
@@ -151,7 +151,7 @@ impl Call {
     }
 
     /// # Errors
-    /// No answer: not connected, cut, or out of patience.
+    /// If the connection fails or breaks, or the request times out.
     pub async fn send(self) -> Result<Reply> {
         if let Some(pace) = self.pace {
             tokio::time::sleep(pace.mul_f64(rand::random())).await;
@@ -167,7 +167,7 @@ impl Call {
         }
     }
 
-    /// The reply, which must have this status.
+    /// Sends the request and asserts that the response has this status.
     ///
     /// # Panics
     /// If it has another, or there is none.
@@ -177,7 +177,7 @@ impl Call {
         reply
     }
 
-    /// The reply, which must be a problem with this status and code.
+    /// Sends the request and asserts that the response is an error with this status and code.
     ///
     /// # Panics
     /// If it is not.
@@ -189,7 +189,7 @@ impl Call {
     }
 }
 
-/// An answer, read whole.
+/// A complete response.
 #[derive(Clone)]
 pub struct Reply {
     pub status: u16,
@@ -204,7 +204,7 @@ impl Reply {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body; null if it is no JSON.
+    /// Parses the body as JSON. Returns null if it is not JSON.
     #[must_use]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
@@ -227,25 +227,25 @@ impl Reply {
         self.header("coracle-revision").parse().unwrap_or(0)
     }
 
-    /// A member of the body that must be a number.
+    /// Returns a numeric field of the JSON body.
     ///
     /// # Panics
-    /// If it is none.
+    /// If the field is missing or not a number.
     #[must_use]
     pub fn number(&self, member: &str) -> u64 {
         self.json()[member].as_u64().unwrap_or_else(|| panic!("no number {member} in {self:?}"))
     }
 
-    /// A member of the body that must be a text.
+    /// Returns a string field of the JSON body.
     ///
     /// # Panics
-    /// If it is none.
+    /// If the field is missing or not a string.
     #[must_use]
     pub fn member(&self, member: &str) -> String {
         self.json()[member].as_str().unwrap_or_else(|| panic!("no text {member} in {self:?}")).to_owned()
     }
 
-    /// Every problem has all standard members, and they agree with each other.
+    /// Asserts that this error response has all standard fields, and that they are consistent.
     ///
     /// # Panics
     /// If not.
@@ -282,7 +282,7 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// The next line; `None` at the end, also at a broken one.
+    /// Returns the next line, or `None` if the stream has ended or failed.
     ///
     /// # Panics
     /// If none comes within the time.
@@ -309,7 +309,7 @@ impl Frames {
     /// The next frame; `None` at the end.
     ///
     /// # Panics
-    /// If none comes within the time, or it is no JSON.
+    /// If no frame arrives in time, or it is not JSON.
     pub async fn next_within(&mut self, patience: Duration) -> Option<Value> {
         let line = self.line_within(patience).await?;
         Some(serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error} in the frame {line:?}")))

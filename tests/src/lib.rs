@@ -1,7 +1,7 @@
-//! Fixtures for tests of whole clusters: real processes, real sockets, real signals.
+//! Provides the harness for tests of whole clusters, with real processes, sockets and signals.
 //!
-//! The program under test is only seen from outside: its command line, its ports, its files, its exit code. Answers
-//! are read here as plain JSON, not through the crates that wrote them, so that a mistake in those shows.
+//! Tests see the program only from outside: its command line, ports, files and exit code. Responses are parsed as plain
+//! JSON, not with the crates that serialized them, so that bugs in those crates are visible.
 
 pub mod backup;
 pub mod cables;

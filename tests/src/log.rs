@@ -1,4 +1,4 @@
-//! What happened, as a node tells it from the first revision on.
+//! Reads a node's event stream from the first revision.
 
 use std::time::Duration;
 
@@ -74,10 +74,10 @@ impl Event {
 }
 
 impl Log {
-    /// Everything a node has, from the beginning up to now.
+    /// Reads all of a node's events, from the first revision up to now.
     ///
     /// # Panics
-    /// If the stream is not whole: a gap, an error, an early end.
+    /// If the stream has a gap or an error, or ends early.
     pub async fn read(http: &Http) -> Self {
         let mut frames = http.watch("/v1/events?watch=true&after=0&initial=false&on_gap=error").await;
         let mut log = Self::default();
@@ -99,7 +99,7 @@ impl Log {
         self.changes.last().map_or(0, |change| change.revision)
     }
 
-    /// Events of a family with their revisions.
+    /// Returns the events of one resource type with their revisions.
     pub fn events<'a>(&'a self, family: &'a str) -> impl Iterator<Item = (u64, &'a Event)> {
         let of = move |change: &'a Change| change.events.iter().map(|event| (change.revision, event));
         self.changes.iter().flat_map(of).filter(move |(_, event)| event.family == family)

@@ -1,4 +1,4 @@
-//! Very many sessions that run out in the same moment, and whether anybody else notices.
+//! Measures the simultaneous expiry of many sessions, and how it affects other clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,18 +12,18 @@ use tokio::task::JoinHandle;
 use crate::cluster::Cluster;
 use crate::http::{Frames, Http};
 
-/// Requests under way at once while the sessions are opened.
+/// Number of concurrent requests while the sessions are opened.
 const CLIENTS: usize = 64;
-/// Sessions that one entry ends at most.
+/// Maximum number of sessions that one log entry may expire.
 const SLICE: usize = 256;
-/// Sessions that are kept meanwhile, and locks that are taken and released.
+/// Number of background clients that renew a session, and of those that acquire and release a lock.
 const OTHERS: usize = 4;
 
-/// How many sessions, each with one key.
+/// The parameters of a mass expiry. Each session has one key.
 #[derive(Clone, Copy, Debug)]
 pub struct Mass {
     pub sessions: usize,
-    /// From the first opening to the common end.
+    /// Time from opening the first session until all of them expire.
     pub within: Duration,
 }
 
@@ -33,9 +33,9 @@ pub struct Figures {
     pub opened: Duration,
     /// From the moment they run out to the last expiry.
     pub gone: Duration,
-    /// Entries it took.
+    /// Number of log entries that expired sessions.
     pub entries: usize,
-    /// The slowest of each, of all that were asked from just before the end to the last expiry.
+    /// The slowest renewal from just before the deadline until the last expiry. `release` is the slowest lock release.
     pub renewal: Duration,
     pub release: Duration,
     pub asked: usize,
@@ -53,10 +53,10 @@ impl std::fmt::Display for Figures {
 }
 
 impl Mass {
-    /// Opens the sessions on three nodes so that all end in one moment, and watches that moment.
+    /// Opens the sessions on three nodes so that all expire at the same time, and measures the expiry.
     ///
     /// # Errors
-    /// If one ended early, or was left, if an entry ended too many, or if a session that was renewed was lost.
+    /// If a session expires early or not at all, if one entry expires too many, or if a renewed session is lost.
     pub async fn measure(self) -> Result<Figures> {
         let mut cluster = Cluster::start(3).await;
         let nodes = cluster.https();
@@ -117,7 +117,7 @@ impl Mass {
         Ok(())
     }
 
-    /// Read until all have expired: in how many entries, and when the last was seen.
+    /// Waits until all sessions have expired. Returns the number of entries and the time of the last expiry.
     async fn expiries(self, mut events: Frames) -> Result<(usize, Instant)> {
         let (mut seen, mut entries) = (0, 0);
         while seen < self.sessions {
@@ -133,7 +133,7 @@ impl Mass {
     }
 }
 
-/// Which of the two a call was.
+/// The latency of one background request.
 enum Took {
     Renewal(Duration),
     Release(Duration),

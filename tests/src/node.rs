@@ -1,4 +1,4 @@
-//! One node: a process with its data directory, its ports and its log.
+//! Controls one node: its process, data directory, ports and log file.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -14,10 +14,10 @@ use serde_json::Value;
 use crate::http::{Http, Reply};
 use crate::{ports, program, wait};
 
-/// A node starts within this, or the test fails.
+/// The time within which a node must start.
 pub const START: Duration = Duration::from_secs(30);
 
-/// A node that may run or not. Dropping it ends its process.
+/// A running or stopped node. Dropping it kills its process.
 pub struct Node {
     pub name: String,
     /// An address of this machine.
@@ -26,11 +26,11 @@ pub struct Node {
     pub peer: u16,
     data: PathBuf,
     log: PathBuf,
-    /// How long the log was at the last start.
+    /// Length of the log file at the last start.
     before: usize,
     arguments: Vec<OsString>,
     variables: Vec<(String, String)>,
-    /// Another program than the one under test.
+    /// The binary to run instead of the one under test.
     pub program: Option<PathBuf>,
     process: Option<Child>,
     http: Http,
@@ -57,7 +57,7 @@ impl Node {
         }
     }
 
-    /// Further arguments of `serve`, from the next start on.
+    /// Adds `serve` arguments, which apply from the next start.
     #[must_use]
     pub fn with<S: AsRef<str>>(mut self, arguments: &[S]) -> Self {
         self.add(arguments);
@@ -68,12 +68,12 @@ impl Node {
         self.arguments.extend(arguments.iter().map(|argument| OsString::from(argument.as_ref())));
     }
 
-    /// A variable of its environment, from the next start on.
+    /// Sets an environment variable, which applies from the next start.
     pub fn set_variable(&mut self, name: &str, value: &str) {
         self.variables.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Takes a flag without a value away again.
+    /// Removes a flag that has no value.
     pub fn remove(&mut self, flag: &str) {
         self.arguments.retain(|argument| argument != flag);
     }
@@ -82,7 +82,7 @@ impl Node {
         self.arguments.clear();
     }
 
-    /// Talk to it otherwise, such as by TLS.
+    /// Replaces the HTTP client, for example with one that uses TLS.
     pub fn set_http(&mut self, http: Http) {
         self.http = http;
     }
@@ -109,7 +109,7 @@ impl Node {
         format!("{}:{}", self.host, self.peer)
     }
 
-    /// Other ports, and another address of this machine such as `127.0.0.2`, from the next start on.
+    /// Moves the node to new ports on another local address, such as `127.0.0.2`, from the next start.
     pub fn move_to(&mut self, host: &str) {
         host.clone_into(&mut self.host);
         (self.listen, self.peer) = (ports::reserve(), ports::reserve());
@@ -121,19 +121,19 @@ impl Node {
         &self.data
     }
 
-    /// What it printed in all its lives.
+    /// Returns the node's output across all of its starts.
     #[must_use]
     pub fn log(&self) -> String {
         fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }
 
-    /// What it printed since its last start.
+    /// Returns the node's output since its last start.
     #[must_use]
     pub fn said(&self) -> String {
         self.log().split_off(self.before)
     }
 
-    /// What `coracle` is started with.
+    /// Returns the arguments with which `coracle` is started.
     #[must_use]
     pub fn command_line(&self) -> Vec<OsString> {
         let mut line: Vec<OsString> = vec!["serve".into(), "--name".into(), (&self.name).into()];
@@ -165,7 +165,7 @@ impl Node {
         self.process = Some(process);
     }
 
-    /// Waits until it says that it is ready.
+    /// Waits until `/readyz` returns 200.
     ///
     /// # Panics
     /// If that takes too long.
@@ -208,20 +208,20 @@ impl Node {
         }
     }
 
-    /// Starts it, expects it to refuse, and answers what it printed by that.
+    /// Starts the node, expects it to fail, and returns its output.
     ///
     /// # Panics
-    /// If it does not end, or ends well, or by a signal, or with a panic.
+    /// If it keeps running, exits successfully, is killed by a signal, or panics.
     pub async fn refuses_to_start(&mut self) -> String {
         let (status, said) = self.ends_by_itself().await;
         assert!(!status.success(), "{} ended well:\n{said}", self.name);
         said
     }
 
-    /// Starts it, expects it to end, and answers how, and what it printed by that.
+    /// Starts the node, expects it to exit, and returns its exit status and output.
     ///
     /// # Panics
-    /// If it does not end, or by a signal, or with a panic.
+    /// If it keeps running, is killed by a signal, or panics.
     pub async fn ends_by_itself(&mut self) -> (ExitStatus, String) {
         self.start();
         let status = self.ended(START).await;
@@ -236,7 +236,7 @@ impl Node {
         self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
     }
 
-    /// Of the running process.
+    /// Returns the ID of the running process.
     ///
     /// # Panics
     /// If there is none.
@@ -253,7 +253,7 @@ impl Node {
         }
     }
 
-    /// Freezes the process: it neither runs nor dies.
+    /// Pauses the process with `SIGSTOP`.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
@@ -262,7 +262,7 @@ impl Node {
         self.signal(Signal::CONT);
     }
 
-    /// SIGTERM; it must end well in time.
+    /// Sends `SIGTERM`, and expects a successful exit within 20 seconds.
     ///
     /// # Panics
     /// If it does not.
@@ -303,7 +303,7 @@ impl Node {
         Ok((reply.number("revision"), hash))
     }
 
-    /// Waits until the node says who leads.
+    /// Waits until the node reports a leader, and returns the leader's ID.
     pub async fn sees_a_leader(&self) -> String {
         wait::until(&format!("{} sees a leader", self.name), START, || async {
             let status = self.status().await?;
@@ -323,7 +323,7 @@ impl Node {
         line.trim().trim_end_matches(" kB").trim().parse::<u64>().expect("a number") * 1024
     }
 
-    /// What the process has used of the processor so far, in steps of 10 ms.
+    /// Returns the CPU time that the process has used, with a resolution of 10 ms.
     ///
     /// # Panics
     /// If the process does not run.

@@ -1,8 +1,7 @@
-//! Ports nobody else takes.
+//! Reserves ports for the exclusive use of a test process.
 //!
-//! They lie below the range from which the system takes ports for outgoing connections, so that no connection of a
-//! running test can sit on one while a node is down. Each belongs to one test process at a time: to the one that
-//! has locked its file. The lock ends with the process.
+//! The ports are below the system's ephemeral range, so no outgoing connection can occupy one while a node is down. A
+//! port belongs to the process that has locked its file, until that process exits.
 
 use std::fs::{File, OpenOptions};
 use std::net::TcpListener;
@@ -10,7 +9,7 @@ use std::sync::Mutex;
 
 const FIRST: u16 = 20_000;
 const COUNT: u16 = 10_000;
-/// `CORACLE_TEST_PORTS=FIRST-LAST`: others, where those are somebody else's.
+/// `CORACLE_TEST_PORTS=FIRST-LAST` selects another range, for machines on which the default one is in use.
 const OTHERS: &str = "CORACLE_TEST_PORTS";
 
 /// Files of the ports this process owns.
@@ -25,7 +24,7 @@ fn range() -> (u16, u16) {
     (first, last - first + 1)
 }
 
-/// A port on 127.0.0.1 that is this process's until it ends.
+/// Reserves a port on 127.0.0.1 until this process exits.
 ///
 /// # Panics
 /// If there is none.
@@ -34,7 +33,7 @@ pub fn reserve() -> u16 {
     reserve_in_a_row(1)
 }
 
-/// The first of so many that follow each other.
+/// Reserves `length` consecutive ports, and returns the first.
 ///
 /// # Panics
 /// If there are none.

@@ -1,4 +1,4 @@
-//! Bytes on a socket as they are, for requests that no library would send.
+//! Exchanges raw bytes over a socket, for requests that no HTTP library would send.
 
 use std::time::Duration;
 
@@ -27,10 +27,10 @@ impl Exchange {
     }
 }
 
-/// Sends the bytes and reads until the other side closes or says nothing for `quiet`.
+/// Sends the bytes, and reads until the other side closes the connection or is silent for `quiet`.
 ///
 /// # Panics
-/// If nobody listens.
+/// If the connection fails.
 pub async fn exchange(address: &str, bytes: &[u8], quiet: Duration) -> Exchange {
     let mut stream = TcpStream::connect(address).await.unwrap_or_else(|e| panic!("connect {address}: {e}"));
     // The other side may close before it has read all: that is an answer too.
@@ -38,7 +38,7 @@ pub async fn exchange(address: &str, bytes: &[u8], quiet: Duration) -> Exchange 
     read(&mut stream, quiet).await
 }
 
-/// Reads until the other side closes or says nothing for `quiet`.
+/// Reads until the other side closes the connection or is silent for `quiet`.
 pub async fn read(stream: &mut TcpStream, quiet: Duration) -> Exchange {
     let mut exchange = Exchange { bytes: Vec::new(), closed: false };
     let mut buffer = vec![0; 16 * 1024];

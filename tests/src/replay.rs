@@ -1,4 +1,4 @@
-//! The state at every revision, computed from the log.
+//! Computes the key-value state at every revision from the event log.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// The replay, and what is wrong with the log itself: order, uniqueness, versions, previous revisions.
+    /// Replays the log. Also returns its own inconsistencies in order, uniqueness, versions and previous revisions.
     #[must_use]
     pub fn of(log: &Log) -> (Self, Vec<String>) {
         let (mut replay, mut wrong) = (Self::default(), Vec::new());

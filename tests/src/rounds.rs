@@ -1,4 +1,4 @@
-//! How long a test with rounds goes on: a few rounds, or as long as `CORACLE_SOAK` says.
+//! Decides how many rounds a test runs: a few, or as many as fit into `CORACLE_SOAK` seconds.
 
 use std::time::{Duration, Instant};
 

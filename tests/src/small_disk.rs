@@ -12,14 +12,14 @@ use crate::skip;
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// So many MiB of memory.
+    /// Mounts a tmpfs of `mib` MiB.
     #[must_use]
     pub fn in_memory(at: &Path, mib: usize) -> Option<Self> {
         let size = format!("size={mib}m");
         Self::mount(at, &["-t", "tmpfs", "-o", &size, "tmpfs"])
     }
 
-    /// Btrfs, which writes what is new somewhere else, in a file `image` of so many MiB.
+    /// Mounts a copy-on-write Btrfs file system, backed by an `image` file of `mib` MiB.
     ///
     /// # Panics
     /// If there is no place for the file.
@@ -48,7 +48,7 @@ impl SmallDisk {
         None
     }
 
-    /// Make one in memory so many MiB large.
+    /// Resizes a tmpfs to `mib` MiB.
     ///
     /// # Panics
     /// If it cannot be.
@@ -58,7 +58,7 @@ impl SmallDisk {
         assert!(resized.is_ok_and(|status| status.success()));
     }
 
-    /// Put files there until not even a little fits.
+    /// Writes files until not even 4 KiB fit.
     pub fn fill(&self) {
         let (mut size, mut count) = (16 << 20, 0);
         while size >= 4096 {
@@ -74,7 +74,7 @@ impl SmallDisk {
         }
     }
 
-    /// Take these files away.
+    /// Deletes the files that [`Self::fill`] wrote.
     ///
     /// # Panics
     /// If that fails.

@@ -1,4 +1,4 @@
-//! Loading very many keys, and how a node comes back with them.
+//! Loads many keys into a node, and measures its restart time and memory.
 
 use std::time::{Duration, Instant};
 
@@ -9,16 +9,16 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::http::Http;
 
-/// Keys of one transaction: as many as it may have.
+/// Keys per transaction, which is the maximum allowed.
 const TOGETHER: usize = 128;
-/// Transactions under way at once.
+/// Number of concurrent transactions.
 const CLIENTS: usize = 16;
 
 /// How many keys of what size.
 #[derive(Clone, Copy, Debug)]
 pub struct Volume {
     pub keys: usize,
-    /// Of each value.
+    /// Size of each value in bytes.
     pub bytes: usize,
 }
 
@@ -78,10 +78,10 @@ impl Volume {
         Ok(())
     }
 
-    /// Whether all are there, by their number and by some of them.
+    /// Checks the number of keys and a sample of their values.
     ///
     /// # Errors
-    /// What is wrong.
+    /// If a request fails, or the count or a value is wrong.
     pub async fn check(self, http: &Http) -> Result<()> {
         let count = http.get("/v1/kv?prefix=scale/&count_only=true").send().await?.number("count");
         ensure!(count == self.keys as u64, "{count} of {} keys", self.keys);
@@ -92,7 +92,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Loads one node, kills it, and measures how it comes back.
+    /// Loads one node, kills it, and measures its restart.
     ///
     /// # Errors
     /// If anything fails or is missing afterwards.

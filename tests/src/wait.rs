@@ -4,12 +4,12 @@ use std::fmt::Display;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-/// For what must come: far longer than it takes anywhere, so that only what never comes is missed.
+/// The default deadline. It is far longer than any machine needs, so it expires only if the condition never holds.
 pub const PATIENCE: Duration = Duration::from_mins(1);
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Looks again and again until `look` answers `Ok`; its last error is the message of the panic at the deadline.
+/// Polls `look` until it returns `Ok`. At the deadline, the panic message includes its last error.
 ///
 /// # Panics
 /// At the deadline.
@@ -25,7 +25,7 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(
         match tokio::time::timeout(left.max(PAUSE), look()).await {
             Ok(Ok(value)) => return value,
             Ok(Err(error)) => failure = error.to_string(),
-            // The deadline has cut this look short: the one before says more.
+            // The deadline interrupted this attempt, so keep the previous, more informative error.
             Err(_) => {}
         }
         assert!(Instant::now() < end, "not within {deadline:?}: {what}; last: {failure}");

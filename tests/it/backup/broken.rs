@@ -1,4 +1,4 @@
-//! Downloads that break, and files that are no backups.
+//! Tests interrupted downloads, and files that are not valid backups.
 
 use std::fs;
 
@@ -55,7 +55,7 @@ async fn a_broken_download_leaves_the_older_file_and_goes_on_at_another_node() {
     fs::create_dir(folder).unwrap();
     let chunked = format!("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n{:x}\r\n", good.len());
     for (url, says) in [
-        (serving(&chunked, half, true).await, "broken off"),
+        (serving(&chunked, half, true).await, "the download was interrupted"),
         (serving(UNTIL_CLOSED, half, true).await, "truncated"),
         (serving(UNTIL_CLOSED, &flipped(&good, 5000), true).await, "damaged"),
     ] {
@@ -114,7 +114,7 @@ async fn verify_names_what_is_wrong_with_a_file() {
         (flipped(&good, 8), "newer version"),
         ([b"\x1f\x8b\x08\x00", &good[..]].concat(), "gzip"),
         (br#"{"code":"no_leader"}"#.to_vec(), "JSON"),
-        (b"a letter".to_vec(), "not a snapshot"),
+        (b"a letter".to_vec(), "not a Coracle snapshot"),
     ] {
         fs::write(folder.join("bad"), bytes).unwrap();
         fails(folder, "", "snapshot verify bad", 1, says).await;

@@ -1,4 +1,4 @@
-//! Clusters with the same cluster id, or behind the same URLs, that are not the same cluster.
+//! Tests distinct clusters that share a cluster ID or are behind the same URLs.
 
 use std::fs;
 use std::path::Path;
@@ -143,7 +143,7 @@ async fn health_and_the_client_notice_a_second_cluster() {
     printed(first.folder(), &urls[0], "snapshot save first.snap").await;
     wipe(&mut first);
     let error = client.with_deadline(Duration::from_secs(3)).kv().put("key", "x").await.unwrap_err();
-    assert!(error.to_string().contains("belongs to another cluster"), "{error}");
+    assert!(error.to_string().contains("belongs to a different cluster"), "{error}");
     second.nodes[0].http().get("/v1/kv/key").expect(404).await;
 
     // It follows a restore, and a client of one URL also follows a wiped server.

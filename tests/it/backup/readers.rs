@@ -1,4 +1,4 @@
-//! Readers that take nothing, and disks without room: neither keeps the node from its work.
+//! Tests that neither a stalled backup download nor a full disk keeps a node from serving.
 
 use std::fs;
 
@@ -35,7 +35,7 @@ async fn broken_off(node: &Node, times: usize, why: &str) {
     wait::until(why, wait::PATIENCE, || async {
         let said = node.said();
         ensure!(
-            said.lines().filter(|line| line.contains("backup was broken off") && line.contains(why)).count()
+            said.lines().filter(|line| line.contains("backup aborted") && line.contains(why)).count()
                 == times,
             "{said}"
         );
@@ -61,7 +61,7 @@ async fn only_some_read_at_once_and_who_leaves_makes_room() {
     node.http().put("/v1/kv/meanwhile", "1").expect(201).await;
     assert_eq!(names(&node.data().join("snapshots")), [""; 0], "no copy on the disk");
     drop(readers);
-    broken_off(node, 4, "its reader has gone").await;
+    broken_off(node, 4, "the client disconnected").await;
     printed(cluster.folder(), &node.url(), "snapshot save a.snap").await;
     assert_eq!(verified(cluster.folder(), "a.snap").await["families"]["kv"]["records"], BULK.keys() + 1);
 }
@@ -76,7 +76,7 @@ async fn who_takes_nothing_is_broken_off() {
     node.restart().await;
     let reader = stalled(node).await;
     // Either the thread notices, or the connection is closed under it.
-    broken_off(node, 1, "its reader").await;
+    broken_off(node, 1, "the client ").await;
     is_cut(reader).await;
 }
 
@@ -100,9 +100,9 @@ async fn a_disk_that_fills_ends_a_backup_and_a_full_one_refuses_it() {
     Backup { bytes: 4 << 20, ..BULK }.load(node.http()).await.unwrap();
     disk.fill();
     node.http().delete("/v1/kv/bulk/00000000").patience(wait::PATIENCE).expect(200).await;
-    broken_off(node, 1, "running out of room").await;
+    broken_off(node, 1, "running out of disk space").await;
     is_cut(reader).await;
-    fails(folder, &node.url(), "snapshot save a.snap", 1, "no room for a checkpoint").await;
+    fails(folder, &node.url(), "snapshot save a.snap", 1, "enough disk space for the checkpoint").await;
     disk.free();
     printed(folder, &node.url(), "snapshot save a.snap").await;
 }

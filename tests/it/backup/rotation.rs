@@ -1,4 +1,4 @@
-//! Directories of backups, kept by the command or by the server.
+//! Tests the rotation of a backup directory, by the command and by the server.
 
 use std::fs;
 use std::path::Path;
@@ -63,7 +63,7 @@ async fn only_its_own_go_and_only_behind_a_good_one() {
         (None, None)
     );
     cluster.nodes[0].kill9();
-    fails(folder, url, "snapshot save deep/shelf --keep 1", 5, "nobody listens").await;
+    fails(folder, url, "snapshot save deep/shelf --keep 1", 5, "nothing is listening").await;
     assert_eq!(names(&shelf), there);
 }
 
@@ -78,7 +78,7 @@ async fn the_command_goes_on_over_an_outage_until_it_is_stopped() {
     let first: Value = serde_json::from_str(&saved.next_line().await.unwrap().unwrap()).unwrap();
     assert_eq!(first["revision"], 0);
     cluster.nodes[0].kill9();
-    while !said.next_line().await.unwrap().unwrap().contains("no node answered") {}
+    while !said.next_line().await.unwrap().unwrap().contains("no node responded") {}
     cluster.nodes[0].restart().await;
     cluster.nodes[0].http().put("/v1/kv/a", "x").expect(201).await;
     wait::until("two newer ones", wait::PATIENCE, || async {

@@ -1,4 +1,4 @@
-//! What is left without a majority: every look of the command line, an export, a backup.
+//! Tests what still works without a majority: every read command with `--stale`, export, and backup.
 
 use std::fs;
 
@@ -92,7 +92,7 @@ async fn the_last_node_shows_exports_and_saves_what_it_has() {
     printed(folder, url, "kv export keys --prefix app/ --stale").await;
     assert_eq!(fs::read(folder.join("keys/color")).unwrap(), b"red");
     for change in ["kv put a b", "kv edit app/color", "lock deploy -- true", "queue receive mail"] {
-        fails(folder, url, &format!("--stale {change}"), 2, "only for looking").await;
+        fails(folder, url, &format!("--stale {change}"), 2, "only to reads").await;
     }
 
     // Also when it has been started again, as after a power cut that has cost two disks.

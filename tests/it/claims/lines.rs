@@ -1,4 +1,5 @@
-//! Locks, semaphores, elections, barriers and groups: nobody's giving up harms another, and who gave up holds nothing.
+//! Tests abandoned claims on locks, semaphores, elections, barriers and groups. A client that gives up holds nothing
+//! afterwards, and does not affect other clients.
 
 use coracle_client::api::Span;
 use coracle_tests::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! One claim has one identity: callers over plain HTTP that give up, repeat elsewhere and reconnect, at real nodes.
+//! Tests that a claim keeps one identity when a plain HTTP client gives up, retries on another node or reconnects.
 
 mod lines;
 mod receives;

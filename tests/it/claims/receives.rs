@@ -1,4 +1,4 @@
-//! A message goes to somebody who is there.
+//! Tests that messages are delivered only to receivers that are still connected.
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::wait::{self, PATIENCE};

@@ -1,4 +1,5 @@
-//! What a repeated call is told is true when it is told, and an old connection does not end what a new one holds.
+//! Tests that the response to a retried request is accurate when it is sent, and that closing an old connection does
+//! not release what a new one holds.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The commands of access, and all others with no more than the rule that one would expect.
+//! Tests the authentication commands, and that every other command needs only the expected permission.
 
 use super::{allow, closed, prints, run};
 use crate::supervisor::scene::Scene;
@@ -8,14 +8,14 @@ async fn init_closes_once_and_can_be_repeated() {
     prints(
         &Scene::new().await,
         &[
-            ("echo notes >other; fails c init other; cat other", "1\n…has no token…\nnotes\n"),
+            ("echo notes >other; fails c init other; cat other", "1\n…does not contain a token…\nnotes\n"),
             ("fails c init no/folder; c auth status -o raw", "1\n…no/folder\nopen\n"),
             ("fails c auth close", "4\n…last_admin…"),
             ("quiet c role set r; quiet c token new early --role r; quiet c user add eve --no-password", ""),
             ("CORACLE_TOKEN_FILE=admin.token c init 2>&1 -o raw", "…user:eve, token:early\n/…/admin.token\n"),
             ("c init 2>&1 | grep -c 'could have created' || true", "0\n"),
             ("stat -c %a admin.token; cp admin.token first; quiet c init; cmp admin.token first", "600\n"),
-            ("fails c init second; [ ! -e second ]", "4\n…closed already…"),
+            ("fails c init second; [ ! -e second ]", "4\n…already enabled…"),
             ("fails c kv get a", "6\n…unauthenticated…CORACLE_TOKEN…"),
             ("CORACLE_TOKEN=$(c token draw) fails c kv get a", "6\n…token rescue…"),
             ("admin whoami -o raw; c ready -o raw --token-file absent", "token:admin\ntrue\n"),
@@ -42,7 +42,7 @@ async fn roles_users_and_tokens() {
                 "",
             ),
             (role, "role a allow read kv/b waits 3\n"),
-            ("fails admin role set a --remove 'read kv/c'", "3\n…no such rule…"),
+            ("fails admin role set a --remove 'read kv/c'", "3\n…the role does not have it…"),
             ("fails admin role set a --add 'raed kv/c'", "1\n…raed…"),
             (
                 "admin role set b --reset --allow 'read,write kv/*' --curl | sh >out; admin role list -o raw",
@@ -136,7 +136,7 @@ async fn tokens_are_rotated_without_an_administrator_and_mistakes_cause_warnings
             ),
             (
                 "admin token new ci --role a >ci; chmod 640 ci; cp ci old; fails c --token-file ci kv ls",
-                "6\n…needs a prefix…prefixes: a.\n",
+                "6\n…use a prefix…prefixes: a.\n",
             ),
             ("admin token ls -o table | grep '^ci' | grep -vc 'not seen'", "1\n"),
             (
@@ -203,7 +203,7 @@ async fn each_command_works_with_the_least_rule() {
         (&["write barriers/a"], "c barrier enter a w1 --wait 1m; c barrier show a"),
         (&["write latches/a"], "c latch down a w1; c latch await a --wait 1m"),
         (&["write counters/a"], "c counter add a; c counter set a 7; c counter get a"),
-        (&["write groups/a"], "upto member group join a w1"),
+        (&["write groups/a"], "upto joined group join a w1"),
         (&["write fences/a"], "c fence check a 7; c fence show a"),
         (&[], "s=$(c session new -o raw); c session renew $s; c session show $s; c session ls; c session rm $s; upto renewed session new --hold; c version; c cluster members"),
         (&["read cluster"], "c cluster status; c cluster health; c hash"),
@@ -216,7 +216,7 @@ async fn each_command_works_with_the_least_rule() {
     }
     let log = scene.cluster.nodes[0].log();
     assert_eq!(log.lines().find(|line| line.contains("permission_denied")), None);
-    prints(&scene, &[("fails c --token-file r0 lock ls", "6\n…needs a prefix…")]);
+    prints(&scene, &[("fails c --token-file r0 lock ls", "6\n…use a prefix…")]);
     let log = || scene.cluster.nodes[0].log();
     crate::supervisor::scene::eventually("a refusal would show", || log().contains("permission_denied"))
         .await;

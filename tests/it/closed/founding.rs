@@ -1,4 +1,4 @@
-//! `--admin-token-file`, `--default-peer-secret-file`, `--join-token-file` and `token rescue`.
+//! Tests `--admin-token-file`, `--default-peer-secret-file`, `--join-token-file` and `token rescue`.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -51,7 +51,7 @@ async fn says(node: &Node, text: &str) {
 async fn the_first_of_three_draws_and_nobody_gets_in_before() {
     let mut cluster = founders(3);
     cluster.nodes[1..].iter_mut().for_each(Node::start);
-    says(&cluster.nodes[1], "that is up to the founder n1").await;
+    says(&cluster.nodes[1], "waiting for the initial member n1").await;
     assert_eq!(write(&cluster.nodes[1], None).await, 503);
     cluster.nodes[1].http().get("/readyz").expect(503).await;
     // It goes on waiting, whatever it is started with.
@@ -80,7 +80,7 @@ async fn a_token_that_is_given_is_taken_and_one_drawn_in_vain_is_removed() {
     cluster.ready().await;
     cluster.nodes[0].restart().await;
     is_closed_by(&cluster.nodes[0], &file(&cluster.nodes[1])).await;
-    says(&cluster.nodes[0], "closed by another founder").await;
+    says(&cluster.nodes[0], "another initial member enabled authentication").await;
     assert_eq!(cluster.nodes.iter().map(|node| file(node).exists()).collect::<Vec<_>>(), [false, true, true]);
 }
 
@@ -94,7 +94,7 @@ async fn a_cluster_that_is_there_stays_open() {
     cluster.ready().await;
     assert_eq!(write(&cluster.nodes[1], None).await, 200);
     cluster.nodes[0].restart().await;
-    says(&cluster.nodes[0], "stays open").await;
+    says(&cluster.nodes[0], "authentication stays disabled").await;
     for node in &mut cluster.nodes {
         let secret = node.data().with_extension("secret");
         node.terminate().await;
@@ -145,8 +145,8 @@ async fn what_cannot_close_a_cluster_founds_none() {
     for (flag, path, why) in [
         ("--admin-token-file", "weak", "token draw"),
         ("--admin-token-file", "no/folder", "cannot write"),
-        ("--admin-token-file", "n1/other", "is called admin.token"),
-        ("--default-peer-secret-file", "absent", "the founders need one secret"),
+        ("--admin-token-file", "n1/other", "must be named admin.token"),
+        ("--default-peer-secret-file", "absent", "the initial members need a shared peer secret"),
     ] {
         let flag = format!("{flag}={}", folder.join(path).display());
         node.add(&[&flag]);
@@ -231,13 +231,13 @@ async fn a_lost_token_is_replaced_from_the_disk() {
     node.kill9();
     // As root for the user of a service.
     let is_given_away = std::os::unix::fs::chown(node.data().join("IDENTITY"), Some(4242), None).is_ok();
-    assert!(String::from_utf8_lossy(&rescue(node.data(), &third, "0s").stderr).contains("not good yet"));
+    assert!(String::from_utf8_lossy(&rescue(node.data(), &third, "0s").stderr).contains("not valid yet"));
     let request = node.data().join("ADMIN");
     assert_eq!(request.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     if is_given_away {
         assert_eq!(request.metadata().unwrap().uid(), 4242);
         node.restart().await;
-        says(node, "ADMIN is passed over").await;
+        says(node, "ignoring the file ADMIN").await;
         std::os::unix::fs::chown(&request, Some(0), None).unwrap();
     } else {
         node.restart().await;
@@ -253,7 +253,7 @@ async fn a_restored_cluster_is_closed_with_the_tokens_of_its_backup_and_says_so(
     super::run(&scene, "admin kv put a b; admin snapshot save backup; admin token revoke reader");
     scene.cluster.nodes[0].kill9();
     let said = super::run(&scene, "rm -r n1; c snapshot restore backup --data n1 --name n1 2>&1");
-    assert!(said.contains("the cluster is closed") && said.contains("cert secret"), "{said}");
+    assert!(said.contains("authentication is enabled") && said.contains("cert secret"), "{said}");
     scene.cluster.nodes[0].restart().await;
     super::prints(&scene, &[("fails c kv get a", "6\n…"), ("c --token-file reader kv get a -o raw", "b…")]);
 }

@@ -1,4 +1,4 @@
-//! Commands that go on, when their right is taken back, their login ends or their token is replaced.
+//! Tests long-running commands when their permission is revoked, their login expires or their token is replaced.
 
 use super::{allow, closed, run};
 use crate::supervisor::scene::gone;
@@ -13,7 +13,7 @@ async fn all_end_and_say_why_when_the_token_is_revoked() {
         scene.start_job("coracle --token-file t lock a --ttl 6s -- ./job 2>holder").await;
     let mut others = [
         (start("kv watch a >watch"), "watch", "\"a\"", 6),
-        (start("group join a w --ttl 3s 2>group"), "group", "a member", 125),
+        (start("group join a w --ttl 3s 2>group"), "group", "joined the group", 125),
         (start("service register a --port 80 --ttl 3s 2>service"), "service", "registered", 125),
         (
             start("queue work a --visibility 3s -- sh -c 'echo at work; sleep 600' >worker 2>&1"),
@@ -49,9 +49,9 @@ async fn a_holder_hears_that_its_rule_is_gone() {
     run(&scene, "admin role set t --reset");
     assert_eq!(holder.code().await, Some(125));
     assert!(
-        scene
-            .read("said")
-            .contains("the renewal was refused: no role of the caller allows it any more valid_for=")
+        scene.read("said").contains(
+            "the session renewal was rejected: no role of the caller allows it any more valid_for="
+        )
     );
 }
 

@@ -1,4 +1,4 @@
-//! Closed clusters as people meet them: at the command line, at a founding, when a right is taken back.
+//! Tests clusters with authentication enabled: the command line, bootstrap, and revoked permissions.
 #![cfg(target_os = "linux")]
 
 mod commands;

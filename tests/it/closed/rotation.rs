@@ -33,7 +33,7 @@ impl Commands {
             ("holder", "held"),
             ("watch", "before"),
             ("service", "registered"),
-            ("group", "a member"),
+            ("group", "joined the group"),
             ("worker", "before"),
         ] {
             scene.has(file, text).await;

@@ -1,4 +1,4 @@
-//! Planted tokens and passwords show nowhere but where they belong.
+//! Tests that known tokens and passwords do not leak into logs, output, stored data or process arguments.
 
 use std::path::Path;
 
@@ -97,7 +97,7 @@ async fn a_command_is_who_its_supervisor_is() {
             ),
             ("CORACLE_TOKEN=$(cat admin.token) c lock a -- coracle whoami -o raw", "token:admin\n"),
             ("CORACLE_ADMIN_TOKEN_FILE=admin.token fails c whoami", "6\n…"),
-            ("fails setsid -w coracle --user ann whoami", "2\n…no terminal…--password-file\n"),
+            ("fails setsid -w coracle --user ann whoami", "2\n…without a terminal…--password-file\n"),
         ],
     );
 }
@@ -107,13 +107,13 @@ async fn a_typed_password_is_not_shown() {
     let scene = closed().await;
     let Some(mut shell) = Shell::open(&scene).await else { return };
     shell.keys("coracle --token-file admin.token user add ann -o raw; coracle --user ann whoami -o raw\n");
-    for question in ["New password of ann: ", "\r\nOnce more: ", "\r\nann\r\nPassword of ann: "] {
+    for question in ["New password for ann: ", "\r\nRepeat the password: ", "\r\nann\r\nPassword for ann: "] {
         shell.shows(question).await;
         shell.keys(&format!("{PASSWORD}\n"));
     }
     shell.shows("\r\nuser:ann\r\nprompt:").await;
     shell.keys("coracle --user ann whoami; echo code $?\n");
-    shell.shows("Password of ann: ").await;
+    shell.shows("Password for ann: ").await;
     shell.keys(&format!("planted{CTRL_C}"));
     shell.shows("code 130").await;
     shell.keys(": echo is back\n");

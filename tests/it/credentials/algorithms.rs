@@ -45,7 +45,7 @@ async fn every_nist_curve_works_with_every_sha2_hash_and_other_algorithms_are_na
         assert!(!coracle(name).status.success(), "{name}");
     }
     for words in [
-        "CA can verify no certificate: its key is ECDSA on secp256k1",
+        "CA cannot verify any certificate: its key is ECDSA on secp256k1",
         "its key is RSA with 1024 bits",
         "is signed by ECDSA with SHA-224",
         "is signed by ECDSA with SHA-512, using a key of ECDSA on secp256k1",

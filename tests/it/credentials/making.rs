@@ -1,4 +1,4 @@
-//! `coracle cert` and `coracle dev --tls`, judged by nodes and by curl.
+//! Tests the certificates from `coracle cert` and `coracle dev --tls` against nodes and curl.
 
 use std::fs::{self, File};
 use std::process::{Child, Command};
@@ -20,10 +20,10 @@ fn keys_are_private_and_nothing_is_replaced_in_silence() {
             "{output:?}"
         );
     };
-    refused("cert client ann", "`coracle cert authority` makes one");
+    refused("cert client ann", "create a CA with `coracle cert authority`");
     for line in ["cert authority", "cert node n1 10.0.0.1 n1.example", "cert client ann", "cert secret s"] {
         run(folder, line);
-        refused(line, "is there already");
+        refused(line, "already exists");
     }
     assert_eq!(mode(&certs), 0o700);
     for key in ["nodes-ca.key", "clients-ca.key", "n1.key", "ann.key", "../s"] {
@@ -34,15 +34,15 @@ fn keys_are_private_and_nothing_is_replaced_in_silence() {
     run(folder, "cert client ann --force");
     assert_ne!(fs::read(certs.join("ann.key")).unwrap(), before);
 
-    refused("cert client nodes-ca --force", "name of an authority");
+    refused("cert client nodes-ca --force", "reserved for a CA");
     refused("cert node n2 10.0.0.2:7070", "without scheme or port");
-    refused("cert revoke nodes-ca", "is not revoked");
+    refused("cert revoke nodes-ca", "cannot be revoked");
     refused("cert revoke bob", "no certificate is named bob");
     run(folder, "cert authority --dir other");
-    refused("cert revoke coracle-certs/ann.pem --dir other", "no authority in other has signed it");
+    refused("cert revoke coracle-certs/ann.pem --dir other", "not signed by a CA in other");
     assert_eq!(run(folder, "cert revoke n1").trim(), "coracle-certs/nodes-ca.crl");
     fs::copy(folder.join("other/nodes-ca.pem"), certs.join("nodes-ca.pem")).unwrap();
-    refused("cert node n2 n2", "made for its key");
+    refused("cert node n2 n2", "created for this CA key");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What nodes prove themselves with, and how it changes while they run.
+//! Tests the nodes' certificates and peer secrets, and their rotation at run time.
 
 #[cfg(target_os = "linux")]
 mod algorithms;
@@ -17,7 +17,7 @@ use coracle_tests::node::Node;
 use coracle_tests::program;
 use coracle_tests::wait::{self, PATIENCE};
 
-const READ_ANEW: &str = "were read anew";
+const READ_ANEW: &str = "were reloaded";
 
 fn flag(name: &str, file: &Path) -> String {
     format!("--{name}={}", file.display())

@@ -1,4 +1,4 @@
-//! What holds data is for its owner alone.
+//! Tests that files and directories with data are accessible only to their owner.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown, symlink};

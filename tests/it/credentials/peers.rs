@@ -1,4 +1,4 @@
-//! The steps of docs/operations/peer-authentication.md, under writes.
+//! Tests the procedures in `docs/operations/peer-authentication.md` while clients write.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -189,7 +189,8 @@ async fn the_secret_is_changed_and_never_said() {
 
     is_shut_out(&mut cluster, "none of this node's secrets", |node| install(&own(node, "secret"), &[&old]))
         .await;
-    says(&cluster.nodes[0], 0, &["was refused", "a secret that this node has not"]).await;
+    says(&cluster.nodes[0], 0, &["rejected a connection", "a peer secret that this node does not have"])
+        .await;
     is_shut_out(&mut cluster, "speaks TLS and this one does not", |node| {
         node.remove(&flag("peer-secret-file", &own(node, "secret")));
     })
@@ -233,14 +234,14 @@ async fn the_authority_is_changed() {
 
     // The last step too early would cut this node off.
     let node = &cluster.nodes[0];
-    let refusal = ["the old ones stay in use", "will refuse this node"];
+    let refusal = ["the old ones stay in use", "will reject this node"];
     causes(node, &refusal, || install(&own(node, "ca"), &[&new.file()])).await;
     causes(node, &[READ_ANEW], || install(&own(node, "ca"), &[&old.file(), &new.file()])).await;
 
     step(&mut cluster, &load, |node| install_identity(node, &new.issue(&node.name))).await;
     step(&mut cluster, &load, |node| install(&own(node, "ca"), &[&new.file()])).await;
     end(&mut cluster, load).await;
-    is_shut_out(&mut cluster, "refuses our certificate", |node| install_identity(node, &old.issue("old")))
+    is_shut_out(&mut cluster, "rejects our certificate", |node| install_identity(node, &old.issue("old")))
         .await;
 }
 
@@ -258,7 +259,7 @@ async fn a_revoked_member_is_cut_off_while_it_runs() {
     all_meet(&cluster).await;
     let list = ca.revoke(&[&identities[2]]);
     for node in &cluster.nodes[..2] {
-        causes(node, &["a connection is closed", "revoked"], || install(&own(node, "crl"), &[&list])).await;
+        causes(node, &["closing a connection", "revoked"], || install(&own(node, "crl"), &[&list])).await;
         says(node, 0, &["n3", "cannot be reached", "its certificate is revoked"]).await;
     }
     let node = &cluster.nodes[2];
@@ -308,9 +309,9 @@ fn an_open_port_is_said_in_four_places() {
         let metric = format!("coracle_open{{door=\"peers\"}} {}", u8::from(remedy.is_some()));
         assert!(answers.contains(&metric), "{answers}");
         for (text, mark) in
-            [(&*log, "OPEN"), (&answers, "[!]peers open"), (&answers, "OPEN"), (&answers, "Open:")]
+            [(&*log, "OPEN"), (&answers, "[!]peers open"), (&answers, "WARNING"), (&answers, "Warning:")]
         {
-            let line = text.lines().find(|line| line.contains(mark) && line.contains("port for peers"));
+            let line = text.lines().find(|line| line.contains(mark) && line.contains("peer port"));
             assert_eq!(
                 line.map(|line| line.contains(remedy.unwrap_or_default())),
                 remedy.map(|_| true),

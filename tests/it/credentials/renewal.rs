@@ -1,4 +1,4 @@
-//! The files of the ports for clients change while a node runs.
+//! Tests the reloading of the client ports' TLS files while a node runs.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -147,7 +147,7 @@ async fn what_does_not_fit_is_an_alarm_and_changes_nothing() {
     let end = "certificate_expiry_timestamp_seconds{setting=\"tls_cert\"}";
 
     for (name, bytes, why) in [
-        ("tls-client-ca", Some(read(&ca.file())[..200].to_vec()), "cut short"),
+        ("tls-client-ca", Some(read(&ca.file())[..200].to_vec()), "truncated"),
         ("tls-client-crl", Some(read(&other.revoke(&[]))), "none of the trusted authorities"),
         ("tls-key", None, "No such file"),
     ] {
@@ -163,7 +163,7 @@ async fn what_does_not_fit_is_an_alarm_and_changes_nothing() {
 
     // In place, and one long after the other.
     let write = |name, source: &Path| fs::write(scene.file(name), read(source)).unwrap();
-    causes(node, &[KEPT, "another key"], || write("tls-key", &expired.key)).await;
+    causes(node, &[KEPT, "does not match the private key"], || write("tls-key", &expired.key)).await;
     causes(node, &[KEPT, "has expired"], || write("tls-cert", &expired.certificate)).await;
     causes(node, &[KEPT, "has expired"], || node.signal(Signal::HUP)).await;
     assert!(scene.admits(ca, &ann).await);
@@ -201,8 +201,8 @@ async fn only_connections_of_a_revoked_certificate_end() {
     assert!(!scene.admits(ca, &ann).await && scene.admits(ca, &bob).await);
     client(scene.ports[0], ca, &bob).put("/v1/kv/a", "x").expect(201).await;
     staying.until("change", PATIENCE).await;
-    says(node, 0, &["port for clients was refused", "is revoked"]).await;
-    says(node, 0, &["a revocation list was to be replaced at 2001"]).await;
+    says(node, 0, &["rejected a connection to the client port", "is revoked"]).await;
+    says(node, 0, &["a revocation list was due for replacement at 2001"]).await;
     scene.shows("crl_next_update_timestamp_seconds{setting=\"tls_client_crl\"} 978307200").await;
 }
 
@@ -218,7 +218,7 @@ async fn a_key_from_a_pipe_is_read_once() {
     let key = fs::read(&own.key).unwrap();
     std::thread::spawn(move || fs::write(pipe, key));
     node.restart().await;
-    says(node, 0, &["read only once"]).await;
+    says(node, 0, &["will not be reloaded"]).await;
     causes(node, &["SIGHUP"], || node.signal(Signal::HUP)).await;
     let http = client(node.listen, &ca, &own);
     wait::until("an answer", PATIENCE, || http.get("/livez").send()).await;

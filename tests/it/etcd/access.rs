@@ -1,4 +1,4 @@
-//! Who may do what at the doors of etcd. `tests/etcd/go` compares the service Auth with that of etcd.
+//! Tests authorization in the etcd APIs. `tests/etcd/go` compares the `Auth` service with etcd's.
 
 mod delegation;
 mod limits;

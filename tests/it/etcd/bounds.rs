@@ -1,4 +1,4 @@
-//! Where the room ends, and callers that are late, slow or silent.
+//! Tests the capacity limits of the etcd APIs, and clients that are late, slow or silent.
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::Http;
@@ -42,7 +42,7 @@ async fn large_requests_of_all_doors_share_one_bound() {
     let said = refused(http, "kv/put", json!({"key": b64("k"), "value": b64(&large)}), 429).await;
     assert_eq!(said, "etcdserver: too many requests");
     let said = http.put("/v2/keys/k", format!("value={large}")).send().await.unwrap().member("cause");
-    assert_eq!(said, "too many large requests at once");
+    assert_eq!(said, "too many large requests are in progress; retry later");
     http.put("/v1/kv/k", large).refused(503, "overloaded").await;
 
     // A long stream of short messages is not large.

@@ -1,4 +1,4 @@
-//! Ports, names, framing and bad input.
+//! Tests the ports, host names, framing and input validation of the etcd APIs.
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::Http;
@@ -72,7 +72,7 @@ async fn what_is_wrong_is_named_and_changes_nothing() {
         ("lock/lock", json!({"name": key, "lease": 9}), 500, "requested lease not found"),
         ("election/leader", json!({"name": key}), 500, "election: no leader"),
         ("auth/authenticate", json!({}), 400, "authentication is not enabled"),
-        ("auth/user/add", json!({"name": "u", "hashedPassword": "JDJh"}), 400, "not by bcrypt"),
+        ("auth/user/add", json!({"name": "u", "hashedPassword": "JDJh"}), 400, "instead of bcrypt"),
         ("kv/sort", json!({}), 404, "Not Found"),
     ] {
         let said = refused(http, path, body, status).await;

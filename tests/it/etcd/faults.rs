@@ -1,4 +1,4 @@
-//! Leases, lines and members while nodes are killed and stopped.
+//! Tests etcd leases, lock wait queues and membership while nodes are killed and stopped.
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::Http;

@@ -1,4 +1,4 @@
-//! Version 3 of etcd as far as Rust alone can ask it. `tests/etcd` has its real programs, and compares answers with etcd's.
+//! Tests the etcd v3 API from Rust. `tests/etcd` runs etcd's own programs, and compares responses with etcd's.
 
 mod access;
 mod bounds;

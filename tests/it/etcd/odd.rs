@@ -1,4 +1,4 @@
-//! What only etcd's programs make, as `/v1` and the command line see it: any id of a lease, any length of a key.
+//! Tests how `/v1` and the command line handle data that only etcd clients create: arbitrary lease IDs and long keys.
 
 use std::process::Output;
 

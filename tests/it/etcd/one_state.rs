@@ -1,4 +1,4 @@
-//! What etcd's programs write is what everybody else reads, and the other way round.
+//! Tests that the etcd API and the native API read each other's writes.
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::wait::{PATIENCE, until};

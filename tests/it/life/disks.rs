@@ -1,4 +1,5 @@
-//! Data directories that are lost, and older ones that come back: such a node says so, and is replaced.
+//! Scenario steps that lose a data directory or bring back an older copy. The node must report it, and is then
+//! replaced.
 
 use std::path::PathBuf;
 

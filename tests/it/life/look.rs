@@ -1,4 +1,4 @@
-//! What must be true after each step.
+//! Checks the invariants that must hold after each step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -124,11 +124,11 @@ async fn as_wanted(operator: &Operator) {
 
 /// What a node says that does not serve: in its log since it was started, or at `/readyz`.
 const CAUSES: &[&str] = &[
-    "Nobody answers as",
+    "are needed. Cannot reach",
     "catching up",
     "installing a snapshot",
-    "refused by member",
-    "does not have what was acknowledged",
+    "rejected by member",
+    "is missing acknowledged writes",
     "went backwards",
     "not a member yet",
 ];

@@ -1,10 +1,11 @@
-//! A cluster that lives: somebody founds it, grows it, stops, kills and replaces its members, while numbered writes go on.
+//! Tests random operator scenarios: a cluster is bootstrapped and grown, and its members are stopped, killed and
+//! replaced, while numbered writes continue.
 //!
-//! Each step is what an operator could type. After it every acknowledged write is there once, on each member that says it
-//! is ready, and all have one state. A step is taken only where the promises let it succeed.
+//! Each step is something that an operator could type, and is chosen only if the guarantees let it succeed. After each
+//! step, every ready member has every acknowledged write exactly once, and all have the same state.
 //!
-//! `LONG=50 SEED=7 tests/slow life::` lives fifty times as many lives, from that seed on. A life
-//! that ends badly prints what to type.
+//! `LONG=50 SEED=7 tests/slow life::` runs fifty times as many scenarios, starting at that seed. A failed scenario
+//! prints the command to reproduce it.
 
 mod disks;
 mod look;

@@ -1,4 +1,4 @@
-//! Somebody with a terminal: the members as he knows them, and what he has typed.
+//! Models an operator: the members that the operator knows about, and the commands typed so far.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

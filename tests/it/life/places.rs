@@ -1,4 +1,4 @@
-//! Members on other machines: another address of this one, and other ports.
+//! Simulates members on other machines with other addresses and ports of this machine.
 
 use rand::Rng;
 

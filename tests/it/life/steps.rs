@@ -1,4 +1,4 @@
-//! What an operator does to a cluster, one small function a step.
+//! Defines the operator's actions, with one function for each step.
 
 use futures::future::BoxFuture;
 use rand::Rng;

@@ -1,5 +1,5 @@
-//! Numbered writes through all members: even numbers are keys, odd ones messages of a queue. Each is sent until it is
-//! acknowledged, with one Idempotency-Key.
+//! Sends numbered writes through all members: even numbers are keys, and odd ones are queue messages. Each is retried
+//! with the same `Idempotency-Key` until it is acknowledged.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};

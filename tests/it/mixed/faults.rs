@@ -1,4 +1,4 @@
-//! What is done to the nodes, and how they are brought back.
+//! Injects faults into nodes, and recovers the nodes afterwards.
 
 use std::time::Duration;
 

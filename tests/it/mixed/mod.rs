@@ -1,7 +1,8 @@
-//! Faults of every kind, up to three at once, while keys, locks, sessions, a queue and an election are in use.
+//! Injects up to three faults at once while keys, locks, sessions, a queue and an election are in use.
 //!
-//! The checkers need the history from its first revision. So a long run goes in stretches of some minutes, each with a new
-//! cluster and judged at its end. `SEED` gives the faults of the first stretch again, but not their timing.
+//! The checkers need the history from its first revision. A long run is therefore split into rounds of a few minutes,
+//! each with a new cluster and checked at its end. `SEED` reproduces the faults of the first round, but not their
+//! timing.
 
 mod faults;
 

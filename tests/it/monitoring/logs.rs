@@ -1,4 +1,4 @@
-//! What the log says, and that each line of it is JSON if that was asked for.
+//! Tests the node's log messages, and that every line is JSON with `--log-format json`.
 
 use std::process::Command;
 
@@ -64,7 +64,7 @@ async fn members_come_and_go_and_the_missing_one_is_why_nobody_leads() {
         Ok(())
     })
     .await;
-    says(first, &["member n2 was taken out"]).await;
+    says(first, &["member n2 was removed"]).await;
     first.terminate().await;
     says(first, &["stopped"]).await;
     assert!(!objects(&second.log()).is_empty());
@@ -85,9 +85,9 @@ fn what_keeps_a_node_from_starting_is_json_wherever_that_was_asked_for() {
         ("--history-count 0", &variable, 1, &["CORACLE_QUOTTA", "--history-count 0", "cannot listen"]),
         ("--print-config", &variable, 0, &["CORACLE_QUOTTA"]),
         ("--log-format json --quota lots", &[], 2, &["bad value for quota"]),
-        ("--learner", &variable, 2, &["--learner goes with --join"]),
+        ("--learner", &variable, 2, &["--learner requires --join"]),
         ("--config bad.toml", &[], 2, &["unknown setting"]),
-        ("--config broken.toml", &variable, 2, &["not a configuration file"]),
+        ("--config broken.toml", &variable, 2, &["invalid configuration file"]),
         ("--quotta 1 --log-format=json", &[], 2, &["--quotta"]),
         ("--quotta 1 --config good.toml", &[], 2, &["--quotta"]),
         ("--quota", &variable, 2, &["--quota"]),

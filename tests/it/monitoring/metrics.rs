@@ -1,4 +1,4 @@
-//! Metrics follow what happens.
+//! Tests that metrics reflect changes in the cluster.
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::Http;

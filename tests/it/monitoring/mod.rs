@@ -1,4 +1,4 @@
-//! A node seen from outside: its port for probes, its metrics and its log, and the files of `deploy/monitoring`.
+//! Tests a node's probe port, metrics and log, and the files in `deploy/monitoring`.
 
 mod logs;
 mod metrics;

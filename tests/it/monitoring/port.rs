@@ -1,4 +1,5 @@
-//! `--metrics-listen`: it answers whatever the port for clients asks for or is busy with, and has nothing of the API.
+//! Tests `--metrics-listen`. The port responds regardless of the client port's TLS settings and load, and does not
+//! serve the API.
 
 use anyhow::ensure;
 use coracle_tests::certificates::Authority;
@@ -123,6 +124,6 @@ async fn a_port_that_is_not_free_is_named_before_anything_is_written() {
     node.clear_arguments();
     node.add(&["--metrics-listen", &node.address()]);
     let said = node.refuses_to_start().await;
-    assert!(said.contains("metrics_listen needs a port of its own"), "{said}");
+    assert!(said.contains("metrics_listen needs its own port"), "{said}");
     assert!(!node.data().exists());
 }

@@ -1,4 +1,4 @@
-//! A replica whose state is not that of the others.
+//! Tests the detection of a replica whose state has diverged.
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;

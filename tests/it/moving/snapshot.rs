@@ -1,4 +1,4 @@
-//! The snapshot for etcd, by the JSON API.
+//! Tests snapshots in etcd's format through the JSON API.
 
 use std::io::Cursor;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! A forwarder that does something to one chosen request.
+//! Provides a forwarder that interferes with one selected request.
 
 use std::io;
 use std::sync::{Arc, Mutex};

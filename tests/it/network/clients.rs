@@ -1,4 +1,4 @@
-//! The Rust client behind proxies, on crowded connections, and at nodes that come back.
+//! Tests the Rust client behind proxies, on saturated connections, and with nodes that restart.
 
 use std::time::Duration;
 

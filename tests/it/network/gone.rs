@@ -1,4 +1,4 @@
-//! Callers that are gone without a word, or whose word is easy to miss.
+//! Tests clients that vanish without closing their connection, or whose disconnect is hard to detect.
 
 use std::time::Duration;
 

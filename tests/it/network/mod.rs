@@ -1,4 +1,4 @@
-//! What lies between callers and nodes, and between nodes: cables, balancers, proxies.
+//! Tests network failures, load balancers and proxies, between clients and nodes and among nodes.
 
 mod clients;
 mod gone;

@@ -1,4 +1,4 @@
-//! A node that is cut off from its peers while callers still reach it, and the others go on.
+//! Tests a node that is partitioned from its peers while clients still reach it and the other nodes keep serving.
 
 use std::time::Duration;
 

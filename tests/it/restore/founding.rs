@@ -1,4 +1,4 @@
-//! What a restore founds, and what it refuses to.
+//! Tests the cluster that a restore creates, and the inputs that a restore rejects.
 
 use std::fs;
 
@@ -119,7 +119,7 @@ async fn it_says_how_many_keys_go_and_for_how_long_each_kind_is_believed_in() {
     let file = save(&cluster.nodes[0], "leases.snapshot");
     let (made, said) = result(&restore(&file, &Node::new("new", cluster.folder()), &[]));
     assert_eq!((&made["sessions_ended"], &made["keys_deleted"]), (&json!(4), &json!(2)));
-    assert!(said.contains("2 key(s) have gone") && said.contains("ttls: kv 8760h, locks 1h\n"), "{said}");
+    assert!(said.contains("2 key(s) were deleted") && said.contains("TTLs: kv 8760h, locks 1h\n"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -142,13 +142,17 @@ async fn three_founders_go_on_with_the_lines_that_they_had() {
 
     // Who was forgotten, or began with other rows, is no member.
     let said = cluster.nodes[2].refuses_to_start().await;
-    assert!(said.contains("only some were restored"), "{said}");
+    assert!(said.contains("only some members were restored"), "{said}");
     let (third, later) = (&mut cluster.nodes[2], (epoch.parse::<u64>().unwrap() + 1).to_string());
     fs::remove_dir_all(third.data()).unwrap();
     result(&restore(&file, third, &["--initial-cluster", &list, "--epoch", &later]));
     third.start();
     wait::until("it says why it is alone", PATIENCE, || async {
-        anyhow::ensure!(third.said().contains("not from one file with one --epoch"), "{}", third.said());
+        anyhow::ensure!(
+            third.said().contains("restored with different files or --epoch values"),
+            "{}",
+            third.said()
+        );
         Ok(())
     })
     .await;

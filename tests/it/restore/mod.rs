@@ -1,4 +1,4 @@
-//! New clusters from a snapshot and from the directory of a survivor, made by the commands that operators type.
+//! Tests the commands that create a new cluster from a snapshot or from a surviving member's data directory.
 
 mod founding;
 mod promises;

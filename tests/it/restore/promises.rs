@@ -1,4 +1,4 @@
-//! What the old cluster gave out, before its snapshot and after it: nothing of it is given again or taken for new.
+//! Tests that nothing the old cluster issued, before or after its snapshot, is issued again or accepted as current.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The same restore command, run again; and a disk that is lost after a restore.
+//! Tests running the same restore command again, and losing a disk after a restore.
 
 use std::fs;
 use std::path::Path;

@@ -42,7 +42,7 @@ async fn the_lost_majority_stops_for_good_after_repeated_recoveries() {
     cluster.nodes.iter_mut().for_each(Node::kill9);
     let [old @ .., survivor] = &mut cluster.nodes[..] else { unreachable!() };
     let said = recover(survivor, "first", &[]).await;
-    assert!(said.contains("disable n1 and n2") && said.contains("a majority by themselves"), "{said}");
+    assert!(said.contains("disable n1 and n2") && said.contains("they can form a majority"), "{said}");
     survivor.kill9();
     recover(survivor, "second", &[]).await;
 

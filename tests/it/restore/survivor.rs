@@ -1,4 +1,4 @@
-//! Two of three are lost, and `recover` makes a cluster of the third.
+//! Tests `coracle recover` on the surviving member after two of three are lost.
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
@@ -29,7 +29,7 @@ async fn says_what_may_be_missing_and_keeps_the_others_out() {
     assert!(made["term"].as_u64() >= Some(1), "{made}");
     assert!(
         said.contains(&format!(
-            "what n1 and n2 acknowledged without n3, which has come to revision {revision}"
+            "only by n1 and n2 may be lost. The recovered data is from n3 and ends at revision {revision}"
         )),
         "{said}"
     );

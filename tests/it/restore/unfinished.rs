@@ -1,4 +1,4 @@
-//! A restore that does not come to its end: no node starts on it, and the same command can be given again.
+//! Tests an interrupted restore. No node starts from its directory, and the same command can be run again.
 
 use std::ffi::OsString;
 use std::fs;
@@ -65,24 +65,26 @@ async fn one_that_is_killed_is_named_by_serve_and_can_be_repeated() {
         assert!(refusal(&second).contains("another restore or recovery is writing"), "{second:?}");
 
         let said = new.refuses_to_start().await;
-        assert!(said.contains("has not finished") && said.contains("repeat it"), "{said}");
+        assert!(said.contains("has not finished") && said.contains("run it again"), "{said}");
         let said = refusal(&coracle(["recover", "--from", text(&data), "--data", text(&spare)]));
         assert!(said.contains("has not finished"), "{said}");
         // Only what a restore makes is removed.
         fs::write(data.join("notes"), "mine").unwrap();
-        assert!(refusal(&coracle(&line)).contains("it holds notes"));
+        assert!(refusal(&coracle(&line)).contains("it contains notes"));
         fs::remove_file(data.join("notes")).unwrap();
 
         result(&coracle(&line));
         assert!(!data.join("RESTORING").exists());
         // As if it was killed at the very end.
         fs::write(data.join("RESTORING"), "").unwrap();
-        assert!(refusal(&coracle(&line)).contains("a restore that has finished"));
+        assert!(refusal(&coracle(&line)).contains("a completed restore"));
         has_all(&mut new).await;
     }
     // Without the mark these are not known to be left over.
     fs::create_dir(spare.join("state")).unwrap();
-    assert!(refusal(&coracle(restoring.iter().chain(&["--data", text(&spare)]))).contains("it holds state"));
+    assert!(
+        refusal(&coracle(restoring.iter().chain(&["--data", text(&spare)]))).contains("it contains state")
+    );
     assert_eq!(names(&spare), ["state"]);
 }
 

@@ -1,4 +1,4 @@
-//! As the first process of a container. These tests need user and PID namespaces.
+//! Tests running as PID 1 of a container. These tests need user and PID namespaces.
 
 use coracle_tests::node::Node;
 use coracle_tests::skip;

@@ -1,4 +1,4 @@
-//! Whichever process is killed, no part of the command goes on.
+//! Tests that no process of the command survives, whichever process is killed.
 
 use rustix::process::Signal;
 

@@ -1,4 +1,4 @@
-//! What a command has started stays if it exits by itself, and otherwise goes with it.
+//! Tests that a command's child processes survive if it exits by itself, and are killed with it otherwise.
 
 use rustix::process::Signal;
 

@@ -1,4 +1,4 @@
-//! Who has lost its claim stops and ends with 125, and nobody else does.
+//! Tests that a command is stopped with exit code 125 if, and only if, its claim is lost.
 
 use std::process::Stdio;
 use std::time::Instant;
@@ -71,5 +71,5 @@ async fn a_machine_that_slept_kills_the_command_when_it_wakes() {
     lock.signal(Signal::CONT);
     assert_eq!(lock.code().await, Some(125));
     assert!(is_gone(step));
-    assert!(!scene.read("said").contains("losing the claim"));
+    assert!(!scene.read("said").contains("the claim is about to expire"));
 }

@@ -1,4 +1,4 @@
-//! Commands that run others, with real processes, signals and terminals. They look into `/proc`.
+//! Tests the commands that run other programs, with real processes, signals and terminals. The tests read `/proc`.
 #![cfg(target_os = "linux")]
 
 mod containers;

@@ -1,4 +1,4 @@
-//! A node, a folder with scripts, and the processes that are started there.
+//! Provides a test environment: a node, a directory with scripts, and the processes started in it.
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;

@@ -1,4 +1,4 @@
-//! `service register` and `service config` as people type them.
+//! Tests `service register` and `service config` from a shell.
 
 use super::scene::Scene;
 

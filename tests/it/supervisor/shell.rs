@@ -1,4 +1,4 @@
-//! An interactive bash at a pseudo-terminal.
+//! Drives an interactive bash through a pseudo-terminal.
 
 use std::fs::File;
 use std::io::{Read, Write};

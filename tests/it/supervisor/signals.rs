@@ -1,4 +1,4 @@
-//! Which signals reach the command, and how often.
+//! Tests which signals reach the supervised command, and how often.
 
 use std::os::unix::process::ExitStatusExt;
 

@@ -1,4 +1,4 @@
-//! At a terminal, a command under the supervisor behaves as it does without.
+//! Tests that a command at a terminal behaves the same with and without the supervisor.
 
 use rustix::process::Signal;
 

@@ -1,4 +1,4 @@
-//! What people type, pipe and paste into a shell, and what comes of it.
+//! Tests command lines as users type, pipe and paste them into a shell.
 
 use super::scene::Scene;
 use super::shell::Shell;
@@ -57,7 +57,7 @@ async fn values_come_out_as_they_went_in() {
             ("c txn txn -o raw; c txn - -o raw <txn", "true\ntrue\n"),
             ("c txn || echo $?; c queue config q [] || echo $?", "2\n2\n"),
             (r"printf 'a\tb\n' | c elect e --value - -- coracle election show e -o raw", "a\tb\n"),
-            (r#"c queue config q '{"retry":5}' 2>&1 | grep -c 'retry: an object'"#, "1\n"),
+            (r#"c queue config q '{"retry":5}' 2>&1 | grep -c 'retry: expected an object'"#, "1\n"),
             ("c barrier await none --wait 10ms || echo $?", "124\n"),
             ("u=$CORACLE_URL; unset CORACLE_URL; [ $(c -u $u lock l -- printenv CORACLE_URL) = $u ]", ""),
         ],

@@ -1,4 +1,4 @@
-//! `queue work` blames a message only for what its command did.
+//! Tests that `queue work` counts a failure against a message only if the command itself failed.
 
 use std::time::Duration;
 
@@ -102,7 +102,7 @@ async fn a_worker_outlasts_a_node_that_is_away() {
     let (_worker, _) = scene.start_job(line).await;
     scene.cluster.nodes[0].kill9();
     scene.run("touch go").await;
-    scene.has("said", "trying again").await;
+    scene.has("said", "retrying").await;
     scene.cluster.nodes[0].restart().await;
     scene.run("coracle queue send q y").await;
     scene.queue_has("length", 0).await;

@@ -1,4 +1,4 @@
-//! A stand-in for a collector: it takes OTLP over HTTP, and reads it by the published messages.
+//! Provides a mock collector that accepts OTLP over HTTP and decodes it with the published message definitions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! The way to the collector: headers and TLS, and collectors that fail.
+//! Tests span export: headers, TLS, and failing collectors.
 
 use std::time::{Duration, Instant};
 
@@ -76,8 +76,8 @@ async fn what_may_pass_is_sent_again_and_the_rest_is_counted() {
     let lines = lines_with(&cluster.nodes[0], "message", "spans were dropped");
     assert_eq!(lines.iter().map(|line| line["spans"].as_u64().unwrap()).sum::<u64>(), 3, "{lines:?}");
     let reasons: Vec<_> = lines.iter().map(|line| line["reason"].as_str().unwrap()).collect();
-    assert_eq!(reasons.first(), Some(&"the collector answers 401 Unauthorized"));
-    assert_eq!(reasons.last(), Some(&"the collector rejects them: too old"));
+    assert_eq!(reasons.first(), Some(&"the collector returned 401 Unauthorized"));
+    assert_eq!(reasons.last(), Some(&"the collector rejected them: too old"));
     // The first at once, the others at the stop or a minute later.
     assert!(reasons.len() == 2 || began.elapsed() > Duration::from_mins(1), "{reasons:?}");
 }

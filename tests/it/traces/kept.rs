@@ -1,4 +1,4 @@
-//! Without a collector: the `traceparent` that came is the one in answers, log lines and events.
+//! Tests that, without a collector, the incoming `traceparent` appears unchanged in responses, log lines and events.
 
 use std::process::Command;
 
@@ -92,12 +92,18 @@ async fn each_request_has_one_line_and_a_problem_names_its_trace() {
         Ok(lines[0].clone())
     })
     .await;
-    assert_eq!((left["message"].as_str(), left.get("status")), (Some("the caller left"), None));
+    assert_eq!(
+        (left["message"].as_str(), left.get("status")),
+        (Some("client disconnected before the response"), None)
+    );
     for (reply, trace) in expected {
         assert_eq!(reply.headers.contains_key("traceparent"), trace.is_some());
         let lines = lines_with(node, "request", reply.header("coracle-request-id"));
         let [line] = &lines[..] else { panic!("{lines:?}") };
-        assert_eq!((line["message"].as_str(), line["method"].as_str()), (Some("answered"), Some("GET")));
+        assert_eq!(
+            (line["message"].as_str(), line["method"].as_str()),
+            (Some("request completed"), Some("GET"))
+        );
         assert!(
             line["status"] == reply.status && line["path"].as_str().unwrap().starts_with("/v1/kv"),
             "{line}"

@@ -1,4 +1,4 @@
-//! A caller's trace in answers, log lines and events; spans at a collector.
+//! Tests trace context in responses, log lines and events, and the spans that reach a collector.
 
 mod collector;
 mod export;

@@ -1,4 +1,4 @@
-//! With a collector: which calls are spans, and what these say.
+//! Tests which requests are exported as spans, and what the spans contain.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

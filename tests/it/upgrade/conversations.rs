@@ -1,7 +1,8 @@
-//! Whatever today's API can be asked, asked of a new leader beside an old member: after each change both have one state.
+//! Sends every request of the current API to a new leader with an old follower, and checks that both have the same
+//! state after each change.
 //!
-//! The requests are those of the golden conversations, which every new endpoint and parameter has. So this finds a command
-//! that the old member cannot read, and a field that it skips. What is answered is not judged here.
+//! The requests come from the golden tests, which cover every new endpoint and parameter. This finds commands that the
+//! old member cannot decode, and fields that it skips. Responses are not checked here.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -39,7 +39,7 @@ use self::users::Users;
 
 const HOLD: &str = "--hold-level";
 /// What the leader says of a member that keeps the level from rising.
-const WAITS: &str = "new rules wait for a member";
+const WAITS: &str = "the feature level cannot rise yet";
 
 /// Held by each test that keeps a core busy. Together they starve each other's leaders until no read is answered in time.
 static BUSY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -204,7 +204,7 @@ async fn a_rolling_upgrade_fails_no_call_and_ends_the_way_back(release: Release,
     late.start();
     if release == Release::V0_1_0 {
         let leader = cluster.leader().await;
-        says(&cluster.nodes[leader], "speaks only an older protocol").await;
+        says(&cluster.nodes[leader], "supports only an older peer protocol").await;
         assert_eq!(late.state().await.map_or(0, |(revision, _)| revision), 0);
     } else {
         says(&late, "newer version").await;

@@ -1,4 +1,4 @@
-//! A state with something of every family, handed from one version to the other: as a directory, and as a snapshot.
+//! Passes a state with every resource type between two versions, as a data directory and as a snapshot.
 
 use std::collections::BTreeMap;
 use std::process::Command;

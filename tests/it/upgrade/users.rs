@@ -1,4 +1,4 @@
-//! Clients that ask again until they are answered: of keys, locks, a queue, a session that is renewed, and a watch.
+//! Provides clients that retry until they get a response. They use keys, locks, a queue, a renewed session and a watch.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,14 @@
-//! Runs that are too long for every day.
+//! Runs measurements that take too long for the regular tests.
 //!
-//! `scale keys --count 1000000 --size 256`: how fast and how large a node comes back with so many keys.
-//! `scale sessions --count 100000 --within 120`: so many sessions expire in one moment, so many seconds from now.
-//! `scale backup --bytes 1073741824 --size 1024`: how long a backup of so much takes, and how others fare meanwhile.
-//! `scale failover --count 20`: the leader is killed so often; how long nothing is written, and how fast it is back.
-//! `scale memory --count 50000`, `scale learner --count 40000`: the figures of `docs/operations/sizing.md`.
+//! `scale keys --count 1000000 --size 256` measures a node's restart time and memory with that many keys.
+//!
+//! `scale sessions --count 100000 --within 120` lets that many sessions expire together, that many seconds from now.
+//!
+//! `scale backup --bytes 1073741824 --size 1024` measures the duration of a backup and its effect on other clients.
+//!
+//! `scale failover --count 20` kills the leader that many times, and measures the write outage and the time to rejoin.
+//!
+//! `scale memory --count 50000` and `scale learner --count 40000` produce the figures in `docs/operations/sizing.md`.
 
 use std::time::Duration;
 

@@ -1,41 +1,41 @@
-//! E1–E3: one leader for each token, tokens rise, a vacancy is told, nobody who is dead leads or stands; who is sure to
-//! lead is alone; observers are told all of it.
+//! Checks the election rules E1–E3. Each fencing token has one leader, tokens increase, and vacancies are announced. An
+//! ended session is neither leader nor candidate, guaranteed terms do not overlap, and observers see every change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::log::{Change, Event, Log};
 
-/// A term as the one who had it knows it. Times are of one monotonic clock.
+/// A term as its leader observed it. All times come from one monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term {
     pub session: String,
     pub token: u64,
-    /// Call and return of the campaign that won it.
+    /// When the winning campaign request was sent. `ret` is when it returned.
     pub call: Duration,
     pub ret: Duration,
-    /// It was sure to lead until then: it resigned, or its session might have run out.
+    /// The end of guaranteed leadership: the leader resigned then, or its session could have expired.
     pub sure: Duration,
 }
 
-/// Something that was done with a token, and taken: the revision of that.
+/// An accepted write that was guarded by a fencing token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spoke {
     pub token: u64,
     pub revision: u64,
 }
 
-/// News of who leads, as an observer was told: what happened, and the token if somebody does.
+/// A leadership event that an observer received: its revision, its operation, and the leader's token, if any.
 pub type News = (u64, String, Option<u64>);
 
-/// All that happened to one election, in no order.
+/// The unordered history of one election.
 #[derive(Clone, Debug, Default)]
 pub struct ElectionHistory {
     pub terms: Vec<Term>,
     pub spoke: Vec<Spoke>,
-    /// Refused although the token was surely current.
+    /// Writes that were rejected although their token was certainly current.
     pub silenced: Vec<String>,
-    /// Refused since the token was not current any more.
+    /// Number of writes that were rejected because their token was stale.
     pub late: usize,
     pub observers: Vec<Vec<News>>,
 }
@@ -75,7 +75,7 @@ impl Replay {
             .iter()
             .filter(|event| event.family == "elections" && event.name == election)
             .collect();
-        // What ends in a revision comes before what it makes possible, in whatever order they are told.
+        // Within a revision, apply ends before grants, regardless of the order of the events.
         for event in &events {
             let session = event.session.clone().unwrap_or_default();
             match (event.op.as_str(), event.token) {
@@ -158,7 +158,7 @@ impl ElectionHistory {
         format!("{terms} terms, {spoke} words of leaders, {late} too late")
     }
 
-    /// What is wrong; nothing if all is well. The log must begin with the first revision.
+    /// Returns all violations. The log must begin with the first revision.
     #[must_use]
     pub fn violations(&self, log: &Log, election: &str) -> Vec<String> {
         let replay = Replay::of(log, election);
@@ -189,7 +189,7 @@ impl ElectionHistory {
         wrong
     }
 
-    /// Those who are sure to lead are so one after the other, in the order of their tokens.
+    /// Checks that guaranteed terms do not overlap, and are in token order.
     fn disjoint(&self, wrong: &mut Vec<String>) {
         let mut terms: Vec<&Term> = self.terms.iter().collect();
         terms.sort_by_key(|term| term.token);
@@ -221,7 +221,7 @@ mod tests {
         event("elections", op, session, token)
     }
 
-    /// Ann leads, Bob stands; Ann's session runs out; Bob leads, says something and resigns.
+    /// Ann leads and Bob waits. Ann's session expires. Bob leads, proclaims a value and resigns.
     fn log() -> Log {
         let change = |revision, events| Change { revision, events };
         Log {

@@ -1,5 +1,5 @@
-//! L1–L4, L7: tokens rise, one holder at a time, what was acknowledged was granted, nobody is overtaken. Sessions must
-//! outlive the history.
+//! Checks the lock rules L1–L4 and L7. Fencing tokens increase, a lock has one holder at a time, acknowledged grants
+//! are in the log, and no waiter is overtaken. Sessions must outlive the history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ struct Grant {
     until: Option<u64>,
 }
 
-/// L7: grants follow arrivals. Nobody hands a lock on in these histories.
+/// L7: grants follow arrival order. These histories contain no lock transfers.
 fn in_turn(log: &Log, wrong: &mut Vec<String>) {
     let mut lines: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for change in &log.changes {
@@ -51,7 +51,7 @@ pub fn check(history: &History, log: &Log, wrong: &mut Vec<String>) {
     let mut holders: BTreeMap<&str, u64> = BTreeMap::new();
     let mut newest: BTreeMap<&str, u64> = BTreeMap::new();
     for change in &log.changes {
-        // Within one revision the end of a hold comes before the grant it makes possible, in whatever order they are told.
+        // Within a revision, apply releases before grants, regardless of the order of the events.
         for ends in [true, false] {
             for event in change.events.iter().filter(|event| event.family == "locks") {
                 let (name, Some(token)) = (event.name.as_str(), event.token) else { continue };
@@ -108,7 +108,7 @@ pub fn check(history: &History, log: &Log, wrong: &mut Vec<String>) {
     }
 }
 
-/// L3: nobody is sure to hold while another is: from the answer of the acquire to the call of the release.
+/// L3: guaranteed holds do not overlap. One lasts from the acquire response until the release request is sent.
 fn disjoint(
     lock: &str,
     acquired: &mut [(u64, Duration, Duration)],

@@ -1,4 +1,4 @@
-//! C13: one leader a term, and terms that never fall, over all that nodes said of themselves.
+//! Checks rule C13 against the nodes' status samples: each term has one leader, and a node's term never decreases.
 
 use std::collections::BTreeMap;
 

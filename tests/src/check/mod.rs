@@ -1,7 +1,8 @@
-//! Whether a history fits a log: rules C1–C7, C10, C13, L1–L4, L7, S3 of docs/concepts/consistency-and-guarantees.md.
+//! Checks a client history against the event log, for rules C1–C7, C10, C13, L1–L4, L7 and S3 of
+//! `docs/concepts/consistency-and-guarantees.md`.
 //!
-//! Each reply carries its revision, so this needs no search: an answer is right if it is what the log replayed up to
-//! that revision says, and the log is a linearization if its revisions respect real time.
+//! Each response carries its revision, so no search is needed. A response is correct if it matches the log replayed up
+//! to that revision, and the log is a linearization if its revisions respect real-time order.
 
 pub mod elections;
 mod locks;
@@ -19,7 +20,7 @@ use crate::history::History;
 use crate::log::Log;
 use crate::replay::Replay;
 
-/// What is wrong; nothing if all is well. The log must begin with the first revision.
+/// Returns all violations. The log must begin with the first revision.
 #[must_use]
 pub fn violations(history: &History, log: &Log) -> Vec<String> {
     let (replay, mut wrong) = Replay::of(log);
@@ -32,17 +33,17 @@ pub fn violations(history: &History, log: &Log) -> Vec<String> {
     wrong
 }
 
-/// Fails with everything that is wrong.
+/// Asserts that the history has no violations.
 ///
 /// # Panics
-/// If anything is.
+/// If it has any. The message lists the first 20.
 pub fn holds(history: &History, log: &Log) {
     let wrong = violations(history, log);
     let shown = wrong.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
     assert!(wrong.is_empty(), "{} violations:\n{shown}", wrong.len());
 }
 
-/// A run that did too little proves nothing.
+/// Asserts that the run did enough work for its result to be meaningful.
 ///
 /// # Panics
 /// If fewer actions of some kind succeeded, or more than a quarter of all have an unknown outcome.

@@ -1,5 +1,5 @@
-//! Q1–Q6, Q8: what was sent is delivered and acknowledged, once, in order; nothing else is; nobody has what is somebody
-//! else's; and the queue counts as the log does.
+//! Checks the queue rules Q1–Q6 and Q8. Exactly the sent messages are delivered and acknowledged, once and in order. A
+//! message has one receiver at a time, and the queue's length matches the log.
 //!
 //! The queue must have been drained, so that everything sent was acknowledged in the end.
 
@@ -8,23 +8,23 @@ use std::time::Duration;
 
 use crate::log::{Event, Log};
 
-/// One message as its sender knows it. Values are unique. Times are of one monotonic clock.
+/// One message as its sender observed it. Values are unique. All times come from one monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
     pub value: String,
-    /// `None`: it is not known whether it was taken.
+    /// `None` if it is unknown whether the message was accepted.
     pub id: Option<String>,
     pub call: Duration,
     pub ret: Duration,
 }
 
-/// One delivery that a worker was told of.
+/// One delivery that a worker received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
     pub id: String,
     pub receipt: String,
     pub value: String,
-    /// 1 is the first of this message.
+    /// The message's delivery count, starting at 1.
     pub number: u64,
     pub call: Duration,
     pub ret: Duration,
@@ -36,31 +36,31 @@ pub enum Verb {
     Nack,
 }
 
-/// What became of a receipt.
+/// An ack or nack of a receipt, and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settled {
     pub id: String,
     pub receipt: String,
     pub verb: Verb,
-    /// `Some(false)` is stale; `None` is not known.
+    /// Whether it was accepted. `Some(false)` means that the receipt was stale, and `None` that the result is unknown.
     pub good: Option<bool>,
     pub call: Duration,
     pub ret: Duration,
 }
 
-/// All that happened to one queue, in no order.
+/// The unordered history of one queue.
 #[derive(Clone, Debug, Default)]
 pub struct QueueHistory {
-    /// How long a delivery is nobody else's.
+    /// The visibility timeout, during which a message is not delivered again.
     pub visibility: Duration,
     pub sends: Vec<Sent>,
     pub deliveries: Vec<Delivery>,
     pub settled: Vec<Settled>,
-    /// Revisions, and how many messages the queue said it had.
+    /// Pairs of a revision and the length that the queue reported at it.
     pub lengths: Vec<(u64, u64)>,
 }
 
-/// Clocks of two processes on one machine, and how log time is counted, differ by less.
+/// Upper bound for the difference between log time and the clocks of two processes on one machine.
 const EPSILON: Duration = Duration::from_millis(100);
 
 impl QueueHistory {
@@ -71,7 +71,7 @@ impl QueueHistory {
         self.lengths.extend(other.lengths);
     }
 
-    /// What is wrong between this and the log, which must begin with the first revision.
+    /// Returns the mismatches between this history and the log, which must begin with the first revision.
     #[must_use]
     pub fn against(&self, log: &Log, queue: &str) -> Vec<String> {
         let mut wrong = Vec::new();
@@ -124,7 +124,7 @@ impl QueueHistory {
         wrong
     }
 
-    /// Settlements of a kind that were answered so.
+    /// Counts the acks or nacks that had the given result.
     #[must_use]
     pub fn count(&self, verb: Verb, good: Option<bool>) -> usize {
         self.settled.iter().filter(|settled| settled.verb == verb && settled.good == good).count()
@@ -145,7 +145,7 @@ impl QueueHistory {
         )
     }
 
-    /// What is wrong; nothing if all is well.
+    /// Returns all violations.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         let mut wrong = Vec::new();
@@ -163,7 +163,7 @@ impl QueueHistory {
         wrong
     }
 
-    /// Q1: of a queue that is empty, each message is acknowledged, as far as is known.
+    /// Q1: once the queue is empty, every accepted message was delivered and may have been acknowledged.
     fn nothing_lost(&self, by_message: &BTreeMap<&str, Vec<&Delivery>>, wrong: &mut Vec<String>) {
         let maybe: BTreeSet<&str> = self
             .settled
@@ -181,7 +181,7 @@ impl QueueHistory {
         }
     }
 
-    /// Q2: what is delivered was sent, as it was sent, as one message.
+    /// Q2: every delivery matches a sent message, and each send created one message.
     fn nothing_made_up(&self, by_message: &BTreeMap<&str, Vec<&Delivery>>, wrong: &mut Vec<String>) {
         let sent: BTreeMap<&str, &Sent> = self.sends.iter().map(|sent| (&*sent.value, sent)).collect();
         let mut messages: BTreeMap<&str, &str> = BTreeMap::new();
@@ -204,7 +204,7 @@ impl QueueHistory {
         }
     }
 
-    /// Q3: an acknowledgement is final, and there is one.
+    /// Q3: a message is acknowledged once, and is not delivered afterwards.
     fn settled_once(&self, by_message: &BTreeMap<&str, Vec<&Delivery>>, wrong: &mut Vec<String>) {
         let mut acked: BTreeMap<&str, &Settled> = BTreeMap::new();
         for settled in self.settled.iter().filter(|it| it.verb == Verb::Ack && it.good == Some(true)) {
@@ -221,11 +221,11 @@ impl QueueHistory {
         }
     }
 
-    /// Q4, Q5: deliveries of one message are counted, and none begins while another surely lasts.
+    /// Q4, Q5: a message's deliveries are numbered in order, and none starts while another is certainly in flight.
     fn nobody_elses(&self, id: &str, deliveries: &[&Delivery], wrong: &mut Vec<String>) {
         for (position, delivery) in deliveries.iter().enumerate() {
             for later in &deliveries[position + 1..] {
-                // A retry of the same receive is told the same.
+                // A retry of the same receive returns the same delivery.
                 if later.receipt == delivery.receipt {
                     if later.number != delivery.number {
                         wrong.push(format!("Q5: one receipt, two numbers: {delivery:?} {later:?}"));
@@ -254,7 +254,7 @@ impl QueueHistory {
     }
 }
 
-/// The order of a message, from its id.
+/// Parses a message ID into its sort key.
 fn number(id: &str) -> Option<(u64, u64)> {
     let (revision, number) = id.split_once('-')?;
     Some((revision.parse().ok()?, number.parse().ok()?))
@@ -319,7 +319,7 @@ mod tests {
         Settled { id: "1-0".into(), receipt, verb, good, call: at(call), ret: at(call + 10) }
     }
 
-    /// Sent, delivered and left lying, delivered again and given back, delivered and acknowledged.
+    /// A message that is delivered three times: it times out, is requeued, and is acknowledged.
     fn sound() -> QueueHistory {
         QueueHistory {
             visibility: at(2000),

@@ -1,4 +1,4 @@
-//! C4, C7: what was read is what the log says at that revision.
+//! Checks rules C4 and C7: each read returns the state of the log at its revision.
 
 use crate::history::{Action, Answer, History, Outcome};
 use crate::replay::Replay;

@@ -1,4 +1,4 @@
-//! S3: with a session goes all that hangs on it, in the same revision, and nothing comes to hang on it afterwards.
+//! Checks rule S3: a session's keys are deleted in the revision in which it ends, and none is attached to it later.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The checker finds each kind of violation, and none where there is none.
+//! Tests that the checker detects each kind of violation, and reports none for a valid history.
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ fn sound() -> (History, Log) {
     (History { ops, samples }, log)
 }
 
-/// What the checker says after a change.
+/// Applies `change` to a valid history and returns the violations.
 fn after(change: impl FnOnce(&mut Vec<Op>, &mut Vec<Change>)) -> String {
     let (mut history, mut log) = sound();
     change(&mut history.ops, &mut log.changes);
@@ -305,7 +305,7 @@ fn a_second_leader_of_a_term_and_a_term_that_falls_are_found() {
     assert!(said(|history| history.samples.swap(1, 2)).contains("C13: node 1 fell from term 2 to 1"));
 }
 
-/// A key hangs on a session, and goes with it.
+/// Applies `change` to a log in which a key is deleted with its session, and returns the violations.
 fn hanging(change: fn(&mut Vec<Change>)) -> String {
     let event = |family: &str, op: &str, name: &str| Event {
         family: family.into(),

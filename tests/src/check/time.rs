@@ -1,8 +1,9 @@
-//! C3: revisions respect real time.
+//! Checks rule C3: revisions respect real-time order.
 
 use crate::history::{Action, History};
 
-/// What returned before another was called has no higher revision, and a lower one if the other changed something.
+/// Checks that an operation's revision is at least that of every operation that returned before it was sent, and higher
+/// if it changed something.
 pub fn check(history: &History, wrong: &mut Vec<String>) {
     let known = history.ops.iter().filter_map(|op| Some((op, op.revision()?)));
     let mut by_call: Vec<_> = known.collect();
@@ -15,7 +16,7 @@ pub fn check(history: &History, wrong: &mut Vec<String>) {
         while let Some(before) = returned.next_if(|(before, _)| before.ret < op.call) {
             newest = newest.filter(|(_, seen)| *seen >= before.1).or(Some(before));
         }
-        // A stale read may be old; an acquire repeated answers the grant it had.
+        // A stale read may be old. A repeated acquire returns its original grant.
         if matches!(op.action, Action::Get { stale: true, .. }) {
             continue;
         }

@@ -1,4 +1,5 @@
-//! C1, C5, C6, C10: what was acknowledged is there, once, where it was said to be; what was refused is not.
+//! Checks rules C1, C5, C6 and C10: an acknowledged write is in the log once, at the reported revision, and a rejected
+//! write is not in the log.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use crate::history::{Action, Answer, History, Op, Outcome};
 use crate::log::{Event, Log};
 use crate::replay::Replay;
 
-/// Where each value of the load was written: it is written by one action only, so twice is once too often.
+/// The log positions of each value. Only one action writes a value, so a second position is a violation.
 type Places<'a> = BTreeMap<&'a str, Vec<(u64, &'a Event)>>;
 
 pub fn check(history: &History, log: &Log, replay: &Replay, wrong: &mut Vec<String>) {
@@ -68,7 +69,8 @@ fn put(op: &Op, places: &Places<'_>, key: &str, value: &str, session: Option<&st
     }
 }
 
-/// A write with a condition found it true in the revision before, and a refusal told the truth at its revision.
+/// Checks that a conditional write's condition held just before it, and that a rejection reported the key's real
+/// revision.
 fn matched(op: &Op, replay: &Replay, key: &str, if_match: Option<u64>, wrong: &mut Vec<String>) {
     let Some(expected) = if_match else { return };
     let revision_of = |at| replay.at(key, at).map_or(0, |item| item.mod_revision);

@@ -1,4 +1,5 @@
-//! One client: draws an action, sends it until it knows or gives up, writes down what it learnt.
+//! Runs one client, which picks random actions, retries each until it has a result or gives up, and records the
+//! outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +13,7 @@ use super::draw::Draw;
 use super::send::{Told, send};
 use crate::history::{Action, Answer, Op, Outcome};
 
-/// Of one action; each has the same Idempotency-Key.
+/// Maximum attempts for one action. All use the same `Idempotency-Key`.
 const ATTEMPTS: u32 = 4;
 
 struct Actor {
@@ -50,7 +51,7 @@ impl Actor {
             if self.draw.chance(2)
                 && let Some(session) = session.take()
             {
-                // With it go its keys.
+                // Closing the session deletes its keys.
                 self.close_session(&session).await;
                 continue;
             }
@@ -58,7 +59,8 @@ impl Actor {
                 self.node = self.draw.choose(self.shared.nodes.len());
             }
             let action = self.draw.action(session.as_deref());
-            // A read is never in doubt, and without a key a write in doubt stays so.
+            // A read never has an unknown outcome. A write without an idempotency key is not retried, so its outcome
+            // may stay unknown.
             let key = self.draw.chance(60) || self.shared.shape.insists;
             self.act(action, key).await;
         }
@@ -85,7 +87,7 @@ impl Actor {
                     break;
                 }
             }
-            // Whatever it may still hold goes with it.
+            // Closing the session releases any lock that it still holds.
             self.close_session(&session).await;
         }
     }
@@ -103,7 +105,8 @@ impl Actor {
         }
     }
 
-    /// Until it is gone: a lock that it holds would stop the others for the rest of the load.
+    /// Retries until the session is closed, because a lock that it holds would block the other clients for the rest of
+    /// the run.
     async fn close_session(&mut self, session: &str) {
         loop {
             let reply = self.shared.nodes[self.node].delete(&format!("/v1/sessions/{session}")).send().await;
@@ -133,7 +136,7 @@ impl Actor {
             let again = insists || (repeat && attempts < ATTEMPTS);
             match told {
                 Told::Known(outcome) => {
-                    // A refusal is not remembered: an attempt before it may still be on its way, and find other conditions.
+                    // Rejections are not stored, so an earlier attempt may still be in flight and succeed later.
                     break match (&outcome, &in_doubt) {
                         (Outcome::No { code, .. }, Some(why)) => {
                             Outcome::Unknown { why: format!("{why}, then {code}") }

@@ -1,4 +1,4 @@
-//! Calls that go from node to node until somebody answers for sure.
+//! Retries a request on one node after another until it gets a definite response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,23 +8,24 @@ use reqwest::Method;
 
 use crate::http::{Http, Reply};
 
-/// Of one call; each has the same Idempotency-Key.
+/// Maximum attempts for one request. All use the same `Idempotency-Key`.
 const ATTEMPTS: u32 = 6;
-/// How long a client that insists goes on with one call.
+/// How long a persistent client retries one request.
 pub const INSISTS: Duration = Duration::from_secs(30);
 
-/// The calls of one client.
+/// Sends one client's requests, with failover between nodes.
 pub struct Caller {
     nodes: Vec<Http>,
     node: usize,
     seed: u64,
     keys: Arc<AtomicU64>,
-    /// It does not give up after a few attempts.
+    /// Whether to keep retrying beyond the usual number of attempts.
     pub insists: bool,
 }
 
 impl Caller {
-    /// It begins at one of the nodes. `keys` counts the calls of all that have this seed.
+    /// Creates a client that starts at the node selected by `number`. `keys` numbers the requests of all clients with
+    /// this seed.
     #[must_use]
     pub fn new(nodes: Vec<Http>, number: usize, seed: u64, keys: Arc<AtomicU64>) -> Self {
         Self { node: number % nodes.len(), nodes, seed, keys, insists: false }
@@ -34,7 +35,7 @@ impl Caller {
         self.call(Method::POST, path, body, &[]).await
     }
 
-    /// `None` is left in doubt.
+    /// Sends a request with retries. Returns `None` if the outcome is still unknown.
     pub async fn call(
         &mut self,
         method: Method,
@@ -44,7 +45,7 @@ impl Caller {
     ) -> Option<Reply> {
         let number = self.keys.fetch_add(1, Ordering::Relaxed);
         let key = format!("{}-{number}", self.seed);
-        // A trace goes into the log, where members of every version have to pass over it.
+        // Trace context is written to the log, where members of every version must be able to skip it.
         let trace = format!("00-{:032x}-00f067aa0ba902b7-01", number + 1);
         let traced = number.is_multiple_of(3).then_some(("traceparent", trace.as_str()));
         let (end, insists) = (Instant::now() + INSISTS, self.insists);
@@ -54,7 +55,7 @@ impl Caller {
                 call = call.header(name, value);
             }
             match call.header("idempotency-key", &key).patience(Duration::from_secs(6)).send().await {
-                // A node that cannot say: another one can, by the key.
+                // Another node can determine the outcome from the idempotency key.
                 Ok(reply) if reply.status >= 500 || reply.status == 429 => {}
                 Ok(reply) => return Some(reply),
                 Err(_) => {}

@@ -1,4 +1,4 @@
-//! What a client does next.
+//! Generates a client's random actions.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 
 use crate::history::{Action, Answer, Op, Outcome};
 
-/// The choices of one client, and what it knows of the keys.
+/// Generates one client's actions, and tracks what the client knows about the keys.
 pub struct Draw {
     random: StdRng,
     client: usize,
@@ -27,7 +27,7 @@ impl Draw {
         format!("load/{:02}", self.random.random_range(0..self.keys))
     }
 
-    /// Never drawn twice.
+    /// Returns a unique value.
     fn value(&mut self) -> String {
         self.count += 1;
         format!("op-{}-{}", self.client, self.count)
@@ -76,7 +76,7 @@ impl Draw {
         }
     }
 
-    /// Remembers what an answer told of the keys.
+    /// Records the key revisions that a response revealed.
     pub fn learn(&mut self, op: &Op) {
         match (&op.action, &op.outcome) {
             (Action::Put { key, .. }, Outcome::No { current: Some(current), .. }) => {

@@ -1,4 +1,5 @@
-//! Candidates of one election: each campaigns, leads for a while, says something, and resigns, stands again or is lost.
+//! Runs candidates in one election. Each campaigns, leads for a while and proclaims values, then resigns, campaigns
+//! again or lets its session expire.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,11 +16,11 @@ use crate::check::elections::{ElectionHistory, News, Spoke, Term};
 use crate::http::Http;
 
 pub const ELECTION: &str = "load";
-/// Short, so that whoever is lost is followed within the test.
+/// The session TTL. It is short so that a lost leader is replaced during the test.
 const TTL: Duration = Duration::from_secs(2);
 const CANDIDATES: usize = 6;
 
-/// An election in use until it is stopped.
+/// An election workload that runs until it is stopped.
 pub struct ElectionLoad {
     shared: Arc<Shared>,
     candidates: Vec<JoinHandle<ElectionHistory>>,
@@ -38,7 +39,7 @@ struct Candidate {
     caller: Caller,
     random: StdRng,
     session: String,
-    /// When the last renewal that was answered well was sent.
+    /// When the last successful renewal was sent.
     renewed: Duration,
     history: ElectionHistory,
 }
@@ -75,7 +76,7 @@ impl ElectionLoad {
         .await;
     }
 
-    /// Lets everybody end what it does, and gathers what all were told.
+    /// Lets all clients finish, and returns their combined history.
     ///
     /// # Panics
     /// If one panicked.
@@ -127,7 +128,7 @@ impl Candidate {
         true
     }
 
-    /// False: the session is over.
+    /// Renews the session. Returns `false` if it has ended.
     async fn renew(&mut self) -> bool {
         let call = self.now();
         match self.caller.post(&format!("/v1/sessions/{}/renew", self.session), "").await {
@@ -165,11 +166,11 @@ impl Candidate {
                 return;
             }
         }
-        // Whatever it may still be goes with its session.
+        // Closing the session ends any remaining candidacy or leadership.
         self.caller.call(Method::DELETE, &format!("/v1/sessions/{}", self.session), "", &[]).await;
     }
 
-    /// Lead for a while; until when it was sure to.
+    /// Leads for a while, and returns the time until which leadership was guaranteed.
     async fn lead(&mut self, token: u64) -> Duration {
         for _ in 0..self.random.random_range(1..4) {
             self.speak(token).await;
@@ -180,7 +181,7 @@ impl Candidate {
         }
         let lost = self.renewed + TTL;
         if self.chance(25) {
-            // It sleeps past its time, and does not know.
+            // Sleep past the TTL, then act as if still the leader.
             tokio::time::sleep(TTL + TTL / 2).await;
             self.speak(token).await;
             return lost;
@@ -194,7 +195,7 @@ impl Candidate {
         resigns.min(lost)
     }
 
-    /// Say something as the leader, and write something that only the leader may.
+    /// Writes a key that is guarded by the fencing token, and proclaims a value.
     async fn speak(&mut self, token: u64) {
         let (session, held) = (&self.session, format!("elections/{ELECTION}; token={token}"));
         let said = format!("/v1/elections/{ELECTION}/proclaim?session={session}&token={token}");
@@ -211,7 +212,7 @@ impl Candidate {
     }
 }
 
-/// What an observer of one node, or of the next if that is down, is told of who leads.
+/// Collects leadership events from one node, and moves to the next node when the stream fails.
 async fn observe(shared: Arc<Shared>, mut node: usize) -> Vec<News> {
     let (mut seen, mut after) = (Vec::new(), 0);
     while !shared.stop.load(Ordering::Relaxed) {

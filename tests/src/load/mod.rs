@@ -1,4 +1,4 @@
-//! Clients that write, read and lock at once, and write down what they were told.
+//! Runs concurrent clients that write, read and lock, and records their history.
 
 mod actor;
 pub mod caller;
@@ -16,17 +16,17 @@ use tokio::task::JoinHandle;
 use crate::history::{History, Op, Sample};
 use crate::http::Http;
 
-/// How much, and on what.
+/// The parameters of a workload.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// Clients of keys, and clients of locks.
+    /// Number of key-value clients. `lockers` is the number of lock clients.
     pub clients: usize,
     pub lockers: usize,
-    /// Few, so that they meet.
+    /// Number of keys. It is small so that clients conflict.
     pub keys: usize,
     pub locks: usize,
     pub seed: u64,
-    /// Every action has an Idempotency-Key, and is sent again until it is answered.
+    /// Whether every action has an `Idempotency-Key` and is retried until it gets a response.
     pub insists: bool,
 }
 
@@ -88,7 +88,7 @@ impl Load {
         .await;
     }
 
-    /// Lets every client end what it does.
+    /// Lets every client finish, and returns the history.
     ///
     /// # Panics
     /// If one panicked.
@@ -106,7 +106,7 @@ impl Load {
     }
 }
 
-/// Ask a node again and again what it takes itself for.
+/// Polls a node for its term and leader.
 async fn sample(shared: Arc<Shared>, node: usize) -> Vec<Sample> {
     let mut samples = Vec::new();
     while !shared.stop.load(Ordering::Relaxed) {

@@ -1,4 +1,4 @@
-//! Clients of one queue: some send, some receive and settle, each writes down what it was told.
+//! Runs senders and workers on one queue, and records their history.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,14 +14,14 @@ use crate::check::queues::{Delivery, QueueHistory, Sent, Settled, Verb};
 use crate::http::Http;
 
 pub const QUEUE: &str = "load";
-/// How long a delivery is nobody else's. Short, so that what is left lying comes back within the test.
+/// The visibility timeout. It is short so that abandoned messages are redelivered during the test.
 pub const VISIBILITY: Duration = Duration::from_secs(2);
-/// Messages under way above which senders wait: on a fast machine they would leave workers behind for minutes.
+/// The backlog above which senders pause. Without it, a fast machine would leave the workers minutes behind.
 const AHEAD: u64 = 150;
 const SENDERS: usize = 3;
 const WORKERS: usize = 4;
 
-/// A queue in use until it is drained.
+/// A queue workload that runs until it is drained.
 pub struct QueueLoad {
     shared: Arc<Shared>,
     senders: Vec<JoinHandle<QueueHistory>>,
@@ -37,7 +37,7 @@ struct Shared {
     calls: Arc<AtomicU64>,
     sent: AtomicU64,
     settled: AtomicU64,
-    /// Sends and acknowledgements without an answer. Senders do not wait for those messages: they may not be there.
+    /// Number of sends and acks with an unknown outcome. Senders do not wait for these messages, which may not exist.
     in_doubt: AtomicU64,
     sending: AtomicBool,
     working: AtomicBool,
@@ -57,7 +57,7 @@ impl QueueLoad {
         Self::start_with(nodes, false).await
     }
 
-    /// The same; clients that insist send each call again until it is answered.
+    /// Like [`Self::start`]. With `insists`, clients retry each request until they get a response.
     pub async fn start_with(nodes: Vec<Http>, insists: bool) -> Self {
         let config = json!({"visibility": format!("{}ms", VISIBILITY.as_millis()), "max_deliveries": 1000});
         nodes[0].put(&format!("/v1/queues/{QUEUE}"), config.to_string()).expect(201).await;
@@ -92,7 +92,7 @@ impl QueueLoad {
         .await;
     }
 
-    /// Stops sending, lets the workers empty the queue, and gathers what all were told.
+    /// Stops sending, lets the workers empty the queue, and returns the combined history.
     ///
     /// # Panics
     /// If it does not become empty.
@@ -119,7 +119,7 @@ impl QueueLoad {
     }
 }
 
-/// Ask one node after the other how long the queue is.
+/// Polls the nodes in turn for the queue's length.
 async fn look(shared: Arc<Shared>) -> QueueHistory {
     let mut history = QueueHistory::default();
     for node in shared.nodes.iter().cycle() {
@@ -201,7 +201,7 @@ impl Client {
         self.history
     }
 
-    /// Mostly acknowledge; sometimes give it back, or leave it lying until it is somebody else's.
+    /// Usually acknowledges the delivery, but sometimes requeues it or lets it time out.
     async fn settle(&mut self, delivery: &Delivery) {
         let verb = match self.random.random_range(0..100) {
             0..75 => Verb::Ack,

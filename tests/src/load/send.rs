@@ -1,4 +1,4 @@
-//! One attempt of one action, and what its answer means.
+//! Sends one attempt of an action and classifies the response.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use crate::history::{Action, Answer, Outcome};
 use crate::http::{Call, Http, Reply};
 use crate::replay::Item;
 
-/// What one attempt told.
+/// The result of one attempt.
 pub enum Told {
     Known(Outcome),
-    /// Certainly without an effect, and worth another try elsewhere.
+    /// The attempt had no effect, and can be retried on another node.
     Nothing(String),
     /// It may have had an effect.
     Doubt(String),
@@ -44,7 +44,7 @@ pub async fn send(node: &Http, action: &Action, key: Option<&str>) -> Told {
     if problem["effect"] != "none" {
         return Told::Doubt(code);
     }
-    // Said by the node and not by the log: the same may be right a moment later.
+    // These errors come from the node, not the state machine, so the same request may succeed later.
     if reply.status >= 500 || matches!(code.as_str(), "idempotency_in_flight" | "rate_limited") {
         return Told::Nothing(code);
     }
@@ -90,7 +90,7 @@ fn with_match(call: Call, if_match: Option<u64>) -> Call {
     }
 }
 
-/// The good answer in a reply, if it is one.
+/// Parses a successful response. Returns `None` for an error.
 fn answer(action: &Action, reply: &Reply) -> Option<Answer> {
     let absent =
         matches!(action, Action::Get { .. }) && reply.status == 404 && reply.code() == "key_not_found";

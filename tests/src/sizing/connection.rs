@@ -1,4 +1,4 @@
-//! A client that is light enough to keep an optimised node busy, and to be there thousands of times.
+//! Provides a minimal HTTP client that can saturate a release build and open thousands of connections.
 
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 
 use crate::node::Node;
 
-/// Requests under way at once in [`repeat`].
+/// Number of concurrent requests in [`repeat`].
 const CLIENTS: u32 = 32;
 
 pub struct Connection(BufReader<TcpStream>);
@@ -36,7 +36,7 @@ impl Connection {
         Ok(line)
     }
 
-    /// Reads a good answer that says its length.
+    /// Reads a successful response that has a `Content-Length`.
     pub async fn answer(&mut self) -> Result<()> {
         let (mut line, mut length) = (self.line().await?, 0);
         ensure!(line.starts_with("HTTP/1.1 2"), "{line}");
@@ -56,7 +56,7 @@ impl Connection {
     }
 }
 
-/// So many requests, each made of its number, by some clients at once.
+/// Sends `count` requests from concurrent clients. `request` builds each one from its number.
 pub async fn repeat(node: &Node, count: u32, request: impl Fn(u32) -> String, body: &str) -> Result<()> {
     let client = async |first| {
         let mut connection = Connection::open(node).await?;

@@ -1,4 +1,4 @@
-//! What a learner takes off the leader, and what it costs it: processor time of both for one operation.
+//! Measures the CPU time per operation on the leader and on a learner, to show what a learner saves and costs.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use super::metric;
 use crate::cluster::Cluster;
 use crate::node::Node;
 
-/// Streams that are told of each write.
+/// Number of watch streams that receive each write.
 const STREAMS: u32 = 100;
-/// Such writes are so many times fewer than other operations.
+/// The number of watched writes is the operation count divided by this.
 const FEWER: u32 = 20;
 
-/// What each of the nodes spends on a work, divided by `count`.
+/// Returns the CPU time that each node spends during `work`, divided by `count`.
 async fn spent<const N: usize>(
     nodes: [&Node; N],
     count: u32,
@@ -27,7 +27,7 @@ async fn spent<const N: usize>(
     Ok(std::array::from_fn(|n| nodes[n].processor_time().saturating_sub(before[n]) / count.max(1)))
 }
 
-/// Writes, one after the other, each read from so many streams at `node`.
+/// Makes sequential writes, and reads each from `streams` watch streams on `node`.
 async fn tell(leader: &Node, node: &Node, streams: u32, writes: u32) -> Result<()> {
     let mut open = Vec::new();
     for _ in 0..streams {
@@ -42,7 +42,7 @@ async fn tell(leader: &Node, node: &Node, streams: u32, writes: u32) -> Result<(
     Ok(())
 }
 
-/// Three voters and a learner; a line for each kind of operation, of which there are `count`.
+/// Runs each kind of operation `count` times on three voters and a learner, and returns one line per kind.
 ///
 /// # Errors
 /// If a request fails.
@@ -70,7 +70,7 @@ pub async fn measure(count: u32) -> Result<String> {
     let [at_leader, at_learner] = spent(both, count, puts()).await?;
     writeln!(lines, "put: leader {at_leader:.1?}, learner {at_learner:.1?}")?;
 
-    // What the writes cost that streams are told of.
+    // Measure the writes without streams as a baseline.
     let (writes, events) = (count / FEWER, count / FEWER * STREAMS);
     let untold = spent(both, events, tell(leader, leader, 0, writes)).await?;
     for (place, node) in [("leader", leader), ("learner", &learner)] {

@@ -1,4 +1,4 @@
-//! Quota and memory that one of a kind takes, among many on a node of their own.
+//! Measures the quota and memory per object, by creating many objects of one kind on a fresh node.
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::wait::{self, PATIENCE};
 
-/// What stays in the state: a name, the request with `#` for its number, and the bytes of its body.
+/// The kinds of stored object: a label, the request with `#` in place of a number, and the body size in bytes.
 const STORED: [(&str, &str, usize); 5] = [
     ("key of 256 B", "PUT /v1/kv/key-#", 256),
     ("session", "POST /v1/sessions?ttl=1h", 0),
@@ -19,10 +19,10 @@ const STORED: [(&str, &str, usize); 5] = [
     ("queue message of 256 B", "POST /v1/queues/mail/messages", 256),
     ("topic message of 256 B", "POST /v1/topics/news/messages", 256),
 ];
-/// There are so many times fewer connections than stored things.
+/// The number of connections is the object count divided by this.
 const FEWER: u32 = 10;
 
-/// Of the quota and of resident memory, in bytes.
+/// Quota usage and resident memory, in bytes.
 #[derive(Clone, Copy)]
 struct Used(u64, u64);
 
@@ -31,14 +31,14 @@ impl Used {
         Ok(Self(metric(node, "coracle_state_bytes").await?, node.resident_bytes()))
     }
 
-    /// What each of so many has added.
+    /// Returns the growth since this sample, divided by `count`.
     async fn since(self, node: &Node, count: u32) -> Result<Self> {
         let (now, count) = (Self::by(node).await?, u64::from(count.max(1)));
         Ok(Self(now.0.saturating_sub(self.0) / count, now.1.saturating_sub(self.1) / count))
     }
 }
 
-/// A line for each kind, of which there are `count`.
+/// Creates `count` objects of each kind, and returns one line per kind.
 ///
 /// # Errors
 /// If a request fails, or this process may not open enough files.
@@ -72,7 +72,7 @@ pub async fn measure(count: u32) -> Result<String> {
 enum Open {
     Idle,
     Watch,
-    /// In the line of a lock, with a session of its own.
+    /// Waits for a lock, with its own session.
     Waiter,
 }
 

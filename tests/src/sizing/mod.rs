@@ -1,4 +1,4 @@
-//! What things cost a node in bytes and processor time: the figures of `docs/operations/sizing.md`.
+//! Measures a node's memory and CPU costs for `docs/operations/sizing.md`.
 
 mod connection;
 pub mod learner;

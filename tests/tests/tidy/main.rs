@@ -1,6 +1,6 @@
-//! The law of the repository, as tests: arrows, purity, names, sizes, pages, links.
+//! Enforces the repository's rules: crate dependencies, determinism, names, file sizes, documentation pages and links.
 //!
-//! Only files that git tracks are judged. Each test collects all that is wrong and shows it at once.
+//! Only files that git tracks are checked. Each test reports all of its violations at once.
 
 #![allow(
     clippy::case_sensitive_file_extension_comparisons,
@@ -19,7 +19,7 @@ use tree::{
     tracked,
 };
 
-/// Which of our crates a crate may depend on. What is not listed is forbidden. Tests may use whatever runs.
+/// The workspace crates that each crate may depend on. Anything else is forbidden, except in tests.
 const ARROWS: &[(&str, &[&str])] = &[
     ("api", &[]),
     ("core/tls", &[]),
@@ -81,14 +81,14 @@ const ONLY_IN: &[(&str, &str)] = &[
     ("matchit", "server/http"),
 ];
 
-/// Dependencies that a crate may not name: what a call does has nothing to do with how a protocol says it.
+/// Dependencies that a crate must not have, because application logic is independent of the protocols.
 const NEVER_IN: &[(&str, &[&str])] =
     &[("server/app", &["http", "http-body", "hyper", "serde", "serde_json", "schemars"])];
 
 /// Crates whose source is a pure function of the log.
 const PURE: &[&str] = &["core/store/src", "recipes/src"];
 
-/// What a pure function does not know.
+/// Sources of nondeterminism that those crates must not use.
 const IMPURE: &[&str] = &[
     "HashMap",
     "HashSet",
@@ -108,7 +108,7 @@ const IMPURE: &[&str] = &[
     "f64",
 ];
 
-/// Names that say nothing.
+/// Names that are too vague to be allowed.
 const EMPTY_NAMES: &[&str] = &["util", "utils", "common", "helper", "helpers", "misc", "manager"];
 
 const LINES_MAX: usize = 500;
@@ -122,7 +122,7 @@ fn arrows_point_one_way() {
             if own && section == "dependencies" && !allowed.contains(&name.as_str()) {
                 writeln!(wrong, "{folder} may not depend on {name}").unwrap();
             }
-            // Tests of a crate obey the arrows as well, or the crate could not be tested alone.
+            // A crate's tests follow the same dependency rules, so that it can be tested alone.
             if own && section == "dev-dependencies" && *folder != "tests" && !allowed.contains(&name.as_str())
             {
                 writeln!(wrong, "the tests of {folder} may not depend on {name}").unwrap();
@@ -219,7 +219,7 @@ fn links_resolve() {
     none(&wrong);
 }
 
-/// The Rust that a reader copies from a page is part of a program that compiles: the same lines, further to the left.
+/// Checks that each Rust example in the manual appears, apart from indentation, in a program that compiles.
 #[test]
 fn rust_on_a_page_is_part_of_a_program() {
     let lines = |text: &str| text.lines().map(|line| line.trim().to_owned()).collect::<Vec<_>>();
@@ -240,7 +240,7 @@ fn rust_on_a_page_is_part_of_a_program() {
     none(&wrong);
 }
 
-/// What docs/concepts/consistency-and-guarantees.md names as showing a rule is there: conversations, and tests by their module and name.
+/// Checks that the golden files and tests cited in `docs/concepts/consistency-and-guarantees.md` exist.
 #[test]
 fn every_rule_is_shown_by_something() {
     let page = "docs/concepts/consistency-and-guarantees.md";
@@ -279,7 +279,7 @@ fn every_rule_is_shown_by_something() {
         }
     }
     assert!(shown > 150, "rows are no longer found in {page}");
-    // What a checker prints with a violation, such as `C1: …`, is said there, too.
+    // Every rule ID that a checker prints, such as `C1: …`, must be defined on that page.
     for (path, text) in sources.iter().filter(|(path, _)| path.starts_with("tests/")) {
         for id in text.split('"').filter_map(rule).filter(|id| !rules.contains(&format!("**{id}**"))) {
             writeln!(wrong, "{path} prints {id}, and {page} does not say what that is").unwrap();
@@ -290,7 +290,7 @@ fn every_rule_is_shown_by_something() {
 
 #[test]
 fn nothing_is_left_undone_in_silence() {
-    // Written apart, or this file would accuse itself.
+    // The strings are split so that this file does not match itself.
     let words = [
         concat!("#[", "ignore"),
         concat!("todo", "!("),

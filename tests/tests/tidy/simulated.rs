@@ -1,4 +1,4 @@
-//! What the simulation runs asks `coracle_raft::world` for all that could differ between two runs (ADR 0021).
+//! Checks that simulated code gets everything nondeterministic from `coracle_raft::world` (ADR 0021).
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use crate::tree::{code_lines, has_word, none, tracked};
 
 const SIMULATED: &[&str] = &["core/raft/src", "server/app/src", "tests/sim/src"];
 
-/// The world itself; name look-ups and TLS, which no life has; and what runs lives from outside.
+/// Exempt files: the world itself, DNS and TLS (which are not simulated), and the code that drives simulation runs.
 const NATIVE: &[&str] = &[
     "core/raft/src/world/",
     "core/raft/src/files/",

@@ -1,9 +1,9 @@
-//! The repository as the tests read it: tracked files, manifests, lines of code.
+//! Reads the repository for the checks: tracked files, manifests and lines of code.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Show what is wrong.
+/// Fails the test with the collected violations, if there are any.
 pub fn none(wrong: &str) {
     assert!(wrong.is_empty(), "\n{wrong}");
 }

@@ -1,4 +1,4 @@
-//! The parts of administration and the dry run, through etcd's protocols.
+//! Tests delegated administrative permissions and the dry run through the etcd APIs.
 
 use serde_json::json;
 

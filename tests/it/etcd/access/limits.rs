@@ -1,4 +1,4 @@
-//! The limits of a role, in etcd's words.
+//! Tests that a role's limits apply to the etcd APIs and are reported with etcd's errors.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Every method of the table, by each kind of caller, for keys inside and outside of its rules.
+//! Tests every etcd method with each kind of caller, for keys inside and outside the caller's rules.
 
 use coracle_tests::http::Http;
 use coracle_tests::wait::PATIENCE;

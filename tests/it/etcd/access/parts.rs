@@ -1,4 +1,5 @@
-//! Each part needs its right: those of a transaction, a lease, the directories above a key of version 2.
+//! Tests that each part of a request needs its own permission: transaction operations, leases, and the parent
+//! directories of a v2 key.
 
 use reqwest::Method;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Watches, streams and waits end with the right that they needed, and only those.
+//! Tests that revoking a permission ends exactly the watches, streams and waits that needed it.
 
 use coracle_tests::http::{Frames, Http};
 use coracle_tests::wait::PATIENCE;

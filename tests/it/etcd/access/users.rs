@@ -1,4 +1,4 @@
-//! The users and roles of etcd are those of `/v1/auth`.
+//! Tests that the etcd API and `/v1/auth` manage the same users and roles.
 
 use serde_json::json;
 
