@@ -1,4 +1,4 @@
-//! The verdict: equal trees, and an event record that is exactly the history.
+//! Verifies that the trees are equal and that the event record matches the history exactly.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use crate::record::Seen;
 use crate::{END, PREFIX, tree};
 
-/// The same files with the same bytes.
+/// Checks that two trees have the same files with the same content.
 pub fn equal_trees(left: &Path, right: &Path) -> Result<()> {
     let (here, there) = (tree::files(left)?, tree::files(right)?);
     if let Some(path) = here.symmetric_difference(&there).next() {
@@ -25,7 +25,7 @@ pub fn equal_trees(left: &Path, right: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The record is in order, agrees with the keys as they are now, and with the history that each node keeps.
+/// Checks that the record is in order, and agrees with the current keys and with each node's history.
 pub async fn events(client: &Coracle, cluster: &Cluster, seen: &[Seen], before: u64) -> Result<String> {
     in_order(seen)?;
     versions_are_dense(seen)?;
@@ -57,7 +57,7 @@ pub async fn events(client: &Coracle, cluster: &Cluster, seen: &[Seen], before: 
     ))
 }
 
-/// Revisions rise; within a revision the places count up.
+/// Checks that revisions increase, and that positions count up within a revision.
 fn in_order(seen: &[Seen]) -> Result<()> {
     for pair in seen.windows(2) {
         let next_place = pair[1].revision == pair[0].revision && pair[1].place == pair[0].place + 1;
@@ -67,7 +67,7 @@ fn in_order(seen: &[Seen]) -> Result<()> {
     Ok(())
 }
 
-/// Each key's versions count up by one from 1, and start again after a delete: nothing is missing or doubled.
+/// Checks that each key's versions count up from 1 and restart after a delete, so no event is missing or duplicated.
 fn versions_are_dense(seen: &[Seen]) -> Result<()> {
     let mut versions: BTreeMap<&str, u64> = BTreeMap::new();
     for event in seen {
@@ -83,7 +83,7 @@ fn last_of_each_key(seen: &[Seen]) -> BTreeMap<&str, &Seen> {
     seen.iter().map(|event| (event.key.as_str(), event)).collect()
 }
 
-/// What one node tells when asked for everything after `before`.
+/// Returns one node's history after the revision `before`.
 async fn history(url: &str, before: u64) -> Result<Vec<Seen>> {
     let client = Coracle::connect([url]).await?;
     let mut watch = client.kv().watch_prefix(PREFIX).error_on_gap().after(before);

@@ -1,4 +1,4 @@
-//! The follower: a process that turns the changes of a prefix into files, and records every event.
+//! The follower process, which writes the changes under a prefix to files and records every event.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -77,7 +77,7 @@ impl Mirror {
         fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// The file of a key; none if the key is no file. Keys come from the network: no path leaves the folder.
+    /// Returns the path for a key, or `None` if the key is not a file. Keys are untrusted: no path may leave the folder.
     fn path(&self, key: &Key) -> Result<Option<PathBuf>> {
         use std::os::unix::ffi::OsStrExt as _;
 

@@ -1,7 +1,7 @@
-//! A directory tree, mirrored through Coracle while its leader is killed.
+//! Mirrors a directory tree through Coracle while the leader is killed.
 //!
-//! One program, two roles: the driver (default) and the follower (`follow`), a process of its own that turns the
-//! changes of a prefix into files. README.md tells the story; [`check`] is what makes it a test.
+//! The program has two roles: the driver (default) and the follower (`follow`), a separate process that writes the
+//! changes under a prefix to files. README.md describes the scenario, and [`check`] verifies the result.
 
 mod check;
 mod follow;
@@ -16,11 +16,11 @@ use anyhow::{Context, Result, bail, ensure};
 use coracle_client::Coracle;
 use coracle_examples::{Cluster, check_arguments, coracle_binary, flag, options};
 
-/// Everything happens below this prefix; the follower watches it all.
+/// The prefix of all keys of this example. The follower watches it.
 const PREFIX: &str = "mirror/";
-/// Where the files are.
+/// The prefix of the keys that hold files.
 const FILES: &str = "mirror/files/";
-/// Put last: the follower stops here.
+/// The key that is written last. The follower stops when it sees it.
 const END: &str = "mirror/end";
 
 #[tokio::main]
@@ -101,7 +101,7 @@ async fn mirror(folder: &Path, short: bool) -> Result<()> {
     Ok(())
 }
 
-/// `--tree`s, or this repository and as many system trees as make it real.
+/// Returns the `--tree` arguments, or else this repository and enough system trees for a realistic size.
 fn trees() -> Vec<PathBuf> {
     let named = options("--tree");
     if !named.is_empty() {
@@ -130,7 +130,7 @@ async fn start_follower(cluster: &Cluster, target: &Path, log: &Path) -> Result<
     Ok(child)
 }
 
-/// Wait until a third of the files is in, `kill -9` the leader, and start it again.
+/// Waits until a third of the files are imported, then kills the leader and restarts it.
 async fn kill_the_leader_midway(cluster: &mut Cluster, client: &Coracle, files: usize) -> Result<()> {
     let files = u64::try_from(files)?;
     let end = Instant::now() + Duration::from_mins(2);
@@ -153,7 +153,7 @@ async fn kill_the_leader_midway(cluster: &mut Cluster, client: &Coracle, files: 
     Ok(())
 }
 
-/// Make the same edits in the store that were made in the tree.
+/// Applies the edits of the tree to the store.
 async fn apply(client: &Coracle, source: &Path, edits: &tree::Edits) -> Result<()> {
     let kv = client.kv();
     for path in &edits.rewritten {

@@ -1,4 +1,4 @@
-//! The follower's record of what it saw: one line an event, in the order of arrival.
+//! The follower's event record, with one line per event in order of arrival.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -7,20 +7,20 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use coracle_client::api::Event;
 
-/// The line that says that the watch stands.
+/// The line that marks the watch as established.
 pub const SYNCED: &str = "synced";
 
 /// One event of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seen {
     pub revision: u64,
-    /// Place within its revision, from 0.
+    /// The zero-based position of the event within its revision.
     pub place: usize,
     pub op: String,
     /// Changes of the key since it was created; 0 after a delete.
     pub version: u64,
     pub bytes: usize,
-    /// Escaped.
+    /// The key, escaped.
     pub key: String,
 }
 
@@ -52,12 +52,12 @@ impl Seen {
     }
 }
 
-/// Whether the follower's watch stands.
+/// Whether the follower's watch is established.
 pub fn is_synced(log: &Path) -> bool {
     fs::read_to_string(log).is_ok_and(|text| text.lines().any(|line| line == SYNCED))
 }
 
-/// Everything the follower saw; an error if it ever had to start over.
+/// Reads all recorded events. Fails if the follower ever had to start over.
 pub fn read(log: &Path) -> Result<Vec<Seen>> {
     let text = fs::read_to_string(log).with_context(|| format!("cannot read {}", log.display()))?;
     let mut seen = Vec::new();

@@ -1,4 +1,4 @@
-//! Directory trees of regular files: collecting, listing, editing.
+//! Collects, lists and edits directory trees of regular files.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,19 +7,19 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// The largest value a server takes with its defaults.
+/// The largest value that a server accepts by default.
 const BYTES_MAX: u64 = 1024 * 1024;
-/// Room that a key of at most 512 bytes leaves for a path below the prefix.
+/// The longest path that fits after the prefix in a key of at most 512 bytes.
 const PATH_MAX: usize = 480;
 
-/// What was collected.
+/// Statistics of the collected files.
 #[derive(Default)]
 pub struct Taken {
     pub files: usize,
     pub bytes: u64,
     /// Files that are not UTF-8.
     pub binary: usize,
-    /// Files over a limit of the server.
+    /// Files that exceed a limit of the server.
     pub too_large: usize,
 }
 
@@ -31,8 +31,8 @@ impl fmt::Display for Taken {
     }
 }
 
-/// Copy the regular files of `trees` into `into`, so that the tree holds still while it is compared. At most
-/// `files_max`, spread evenly over all of them.
+/// Copies the regular files of `trees` into `into`, so that they cannot change during the comparison. Copies at most
+/// `files_max` files, spread evenly over all trees.
 pub fn collect(trees: &[PathBuf], into: &Path, files_max: usize) -> Result<Taken> {
     let mut found = Vec::new();
     for (number, tree) in trees.iter().enumerate() {
@@ -60,8 +60,8 @@ pub fn collect(trees: &[PathBuf], into: &Path, files_max: usize) -> Result<Taken
     Ok(taken)
 }
 
-/// Paths of all regular files below `folder`, relative to it, in order. Links are not followed; what is built or
-/// kept by git is left out.
+/// Returns the sorted relative paths of all regular files below `folder`. Does not follow links, and skips build
+/// output and git's own files.
 pub fn files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
     let mut found = BTreeSet::new();
     let mut open = vec![PathBuf::new()];
@@ -86,7 +86,7 @@ pub struct Edits {
     pub deleted: Vec<PathBuf>,
 }
 
-/// Rewrite one file in forty, and delete one in fifty of the others.
+/// Rewrites one file in forty, and deletes one in fifty of the others.
 pub fn edit(folder: &Path) -> Result<Edits> {
     let mut edits = Edits { rewritten: Vec::new(), deleted: Vec::new() };
     for (number, path) in files(folder)?.into_iter().enumerate() {

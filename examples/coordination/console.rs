@@ -1,4 +1,4 @@
-//! The console: pushes orders, and knows of the plant only what the streams tell.
+//! The console, which publishes orders and observes the plant only through streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use futures::StreamExt;
 
 use crate::{GOODS, NOTES, ORDERS, PARTS, PLANT, PROGRAMS};
 
-/// Nothing told for this long means that something hangs: far more than a ttl and an election.
+/// Silence for this long means that something hangs. It is much longer than a TTL plus an election.
 const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 pub struct Console {
@@ -22,20 +22,20 @@ pub struct Console {
     pub seen: Seen,
 }
 
-/// What the console has been told.
+/// What the console has observed.
 #[derive(Debug, Default)]
 pub struct Seen {
     synced: bool,
-    /// Names of the programs that are there.
+    /// The names of the registered workers.
     pub present: BTreeSet<String>,
-    /// And of those that are gone without having said so.
+    /// The names of the workers that disappeared without deregistering.
     pub gone: BTreeSet<String>,
-    /// How far each was when it said so last, and with what; and how often it said something.
+    /// The last progress that each worker reported, and its number of reports.
     progress: BTreeMap<String, (u8, String)>,
     told: BTreeMap<String, usize>,
-    /// Deliveries that came back.
+    /// Deliveries that were requeued.
     pub returned: usize,
-    /// Who made each good.
+    /// The worker that made each good.
     pub goods: BTreeMap<String, String>,
     notes: BTreeMap<String, String>,
 }
@@ -89,12 +89,12 @@ impl Console {
         }
     }
 
-    /// Wait until the stream of events has begun.
+    /// Waits until the event stream has started.
     pub async fn synced(&mut self) -> Result<()> {
         self.until("the stream of events has begun", |seen| seen.synced).await
     }
 
-    /// Push so many orders, as one batch.
+    /// Publishes the given number of orders in one batch.
     pub async fn order(&mut self, count: usize) -> Result<()> {
         let item = |number: usize| PublishItem {
             key: Some(format!("order-{number}")),
@@ -109,7 +109,7 @@ impl Console {
         Ok(())
     }
 
-    /// Listen until something is so.
+    /// Processes events until the condition holds.
     pub async fn until(&mut self, what: &str, so: impl Fn(&Seen) -> bool) -> Result<()> {
         let wait = async {
             while !so(&self.seen) {
@@ -128,7 +128,7 @@ impl Console {
         }
     }
 
-    /// What must hold at the end.
+    /// Checks the conditions that must hold at the end.
     pub async fn check(&mut self, orders: usize, living: &[&str]) -> Result<()> {
         let expected: BTreeSet<String> = (0..orders).map(|number| format!("order-{number}")).collect();
         let made: BTreeSet<String> = self.seen.goods.keys().cloned().collect();
@@ -153,7 +153,7 @@ impl Console {
         self.drained().await
     }
 
-    /// Programs acknowledge with their next receive: soon nothing is in flight.
+    /// Waits until nothing is in flight. Workers acknowledge with their next receive, so that takes a moment.
     async fn drained(&self) -> Result<()> {
         for (topic, name) in [(ORDERS, "fetch"), (PARTS, "press")] {
             let end = tokio::time::Instant::now() + SILENCE_MAX;
@@ -184,7 +184,7 @@ impl Seen {
     }
 }
 
-/// A table of current values, as its stream tells it.
+/// Reads a table of current values from its stream.
 fn table(values: &mut BTreeMap<String, String>, update: Option<Result<MessageUpdate, Error>>) -> Result<()> {
     if let MessageUpdate::Messages { messages, .. } = update.context("a stream of messages ended")?? {
         for message in messages {

@@ -1,4 +1,4 @@
-//! The crew: the plant's programs as processes.
+//! Starts and kills the plant's worker processes.
 
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
@@ -26,7 +26,7 @@ impl Crew {
         Ok(())
     }
 
-    /// `kill -9`.
+    /// Kills a worker with SIGKILL.
     pub fn kill(&mut self, name: &str) -> Result<()> {
         let mut child = self.programs.remove(name).context("no such program")?;
         child.kill()?;

@@ -1,6 +1,6 @@
-//! A plant: programs that register under one prefix, pass work on by topics, and follow each other's progress.
+//! Simulates a plant whose workers register under one prefix, pass work on through topics, and report progress.
 //!
-//! One program, two roles: the console (default), and `work`, one program of the plant. README.md tells the story.
+//! The program has two roles: the console (default) and `work`, a worker. README.md describes the scenario.
 
 mod console;
 mod crew;
@@ -17,20 +17,20 @@ use coracle_examples::{Cluster, check_arguments, flag};
 use crate::console::Console;
 use crate::crew::Crew;
 
-/// What all that belongs to the plant begins with.
+/// The prefix of all names that belong to the plant.
 const PLANT: &str = "plant.";
 const ORDERS: &str = "plant.orders";
 const PARTS: &str = "plant.parts";
-/// A table: one good an order, whoever made it and however often.
+/// A table with one good per order, regardless of which worker made it and how often.
 const GOODS: &str = "plant.goods";
-/// A table: the current settings.
+/// A table of the current settings.
 const SETTINGS: &str = "plant.settings";
-/// A table: by which setting each program works.
+/// A table of the setting that each worker uses.
 const NOTES: &str = "plant.notes";
-/// Keys of the programs that are there.
+/// The prefix of the keys of the registered workers.
 const PROGRAMS: &str = "plant.programs/";
-/// Short, so that the end of a program does not make the example long.
-/// What is left of it when a renewal is due outlasts an election.
+/// The TTL is short so that the example does not wait long for a dead worker to expire. The part that remains when a
+/// renewal is due still outlasts an election.
 const TTL: Duration = Duration::from_secs(5);
 
 #[tokio::main]

@@ -1,4 +1,4 @@
-//! One program of the plant: takes what comes before it, works, passes it on. It knows no other program.
+//! A worker of the plant. It receives a message, processes it and publishes the result, unaware of other workers.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::{GOODS, NOTES, ORDERS, PARTS, PLANT, PROGRAMS, SETTINGS, TTL};
 
-/// Steps of one piece of work; after each the program says how far it is.
+/// The number of steps in one job. The worker reports its progress after each.
 const STEPS: u8 = 5;
 
 pub async fn run() -> Result<()> {
@@ -58,7 +58,7 @@ async fn work(
     }
 }
 
-/// Follow the settings: the current one first, then each change; and say by which we work.
+/// Follows the settings, starting with the current value, and publishes which value is in use.
 async fn settings(client: &Coracle, name: &str) -> Result<watch::Receiver<Duration>> {
     let (tell, pace) = watch::channel(Duration::from_millis(100));
     let mut messages = client.topic(SETTINGS).subscribe().from_first();

@@ -1,6 +1,6 @@
-//! The append service: the one writer of the file. It takes lines with a fencing token and refuses old tokens.
+//! The append service, which is the file's only writer. It accepts lines with a fencing token and rejects stale tokens.
 //!
-//! This is what a fence looks like in a store that knows nothing of locks: one number, the highest token seen.
+//! It shows how a store without locks implements fencing: it remembers the highest token that it has seen.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -21,7 +21,7 @@ struct Fenced {
 }
 
 impl AppendService {
-    /// Serve on a port of its own for as long as the process lives.
+    /// Serves on a free port until the process exits.
     pub fn start(path: &Path) -> Result<Self> {
         let file = File::options().create_new(true).append(true).open(path)?;
         let fenced = Arc::new(Mutex::new(Fenced { file, highest: 0 }));
@@ -42,7 +42,7 @@ impl AppendService {
     }
 }
 
-/// `TOKEN text` in, `ok` or `refused HIGHEST` out.
+/// Reads lines of the form `TOKEN text`, and responds with `ok` or `refused HIGHEST`.
 fn serve(stream: &TcpStream, fenced: &Mutex<Fenced>) -> Result<()> {
     let mut answers = stream;
     for line in BufReader::new(stream).lines() {
@@ -65,7 +65,7 @@ impl Fenced {
     }
 }
 
-/// A worker's end of the connection.
+/// A worker's connection to the append service.
 pub struct Appender {
     stream: TcpStream,
     answers: BufReader<TcpStream>,
@@ -78,7 +78,7 @@ impl Appender {
         Ok(Self { answers: BufReader::new(stream.try_clone()?), stream })
     }
 
-    /// Append a line; `Some(highest)` if a higher token has been seen.
+    /// Appends a line. Returns `Some(highest)` if the service has seen a higher token.
     pub fn append(&mut self, token: u64, text: &str) -> Result<Option<u64>> {
         self.stream.write_all(format!("{token} {text}\n").as_bytes())?;
         let mut answer = String::new();

@@ -1,4 +1,4 @@
-//! The crew: worker processes, what they say, and what is done to them.
+//! Starts, pauses and kills the worker processes, and reads their reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};
@@ -10,17 +10,17 @@ use anyhow::{Context, Result, bail};
 use coracle_examples::{Signal, signal};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// Nothing said for this long means that something hangs: far more than a ttl and an election.
+/// Silence for this long means that something hangs. It is much longer than a TTL plus an election.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// A line of a worker.
+/// A line of a worker's output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Said {
     /// The lock is granted with this token.
     Holds(u64),
     /// The first line is in the file.
     Began(u64),
-    /// The section is whole and the lock released.
+    /// The section is complete and the lock is released.
     Finished(u64),
     RefusedByFile {
         late: u64,
@@ -30,7 +30,7 @@ pub enum Said {
         late: u64,
         reason: String,
     },
-    /// The process is gone.
+    /// The process has exited.
     Gone,
 }
 
@@ -57,11 +57,11 @@ impl Said {
 pub struct Crew {
     urls: String,
     file: SocketAddr,
-    /// By number; a killed worker's place is empty until it is replaced.
+    /// The workers by number. A killed worker's slot is empty until it is replaced.
     workers: Vec<Option<Child>>,
     heard: UnboundedReceiver<(usize, Said)>,
     tell: UnboundedSender<(usize, Said)>,
-    /// Who says to hold the lock, with what token.
+    /// The worker that reports holding the lock, and its fencing token.
     holding: BTreeMap<usize, u64>,
     finished: BTreeSet<u64>,
     /// Tokens whose holder was killed or paused: their sections may lack an end.
@@ -87,7 +87,7 @@ impl Crew {
         Ok(crew)
     }
 
-    /// Start a worker in an empty place.
+    /// Starts a worker in an empty slot.
     pub fn replace(&mut self, number: usize) -> Result<()> {
         let mut child = Command::new(std::env::current_exe()?)
             .args(["worker", "--name", &format!("worker-{number}"), "--file", &self.file.to_string()])
@@ -108,7 +108,7 @@ impl Crew {
         Ok(())
     }
 
-    /// The next line of any worker.
+    /// Returns the next report of any worker.
     pub async fn next(&mut self) -> Result<(usize, Said)> {
         let heard = tokio::time::timeout(SILENCE_MAX, self.heard.recv()).await;
         let (number, said) = heard.context("no worker said anything for 30 s")?.context("no workers")?;
@@ -126,12 +126,12 @@ impl Crew {
         Ok((number, said))
     }
 
-    /// Wait for somebody to begin a section: who, and with what token.
+    /// Waits for a worker to begin a section, and returns its number and fencing token.
     pub async fn next_holder(&mut self) -> Result<(usize, u64)> {
         self.next_holder_above(0).await
     }
 
-    /// Wait for somebody to begin a section with a token above `token`.
+    /// Waits for a worker to begin a section with a fencing token above `token`.
     pub async fn next_holder_above(&mut self, token: u64) -> Result<(usize, u64)> {
         // Old news are no use: whoever began before may be done by now.
         loop {
@@ -144,7 +144,7 @@ impl Crew {
         }
     }
 
-    /// `kill -9`.
+    /// Kills a worker with SIGKILL.
     pub fn kill(&mut self, number: usize) -> Result<()> {
         let mut child = self.workers[number].take().context("no such worker")?;
         child.kill()?;
@@ -152,13 +152,13 @@ impl Crew {
         Ok(())
     }
 
-    /// SIGSTOP.
+    /// Pauses a worker with SIGSTOP.
     pub fn pause(&mut self, number: usize, token: u64) -> Result<()> {
         self.interrupted.insert(token);
         self.send(number, Signal::STOP)
     }
 
-    /// SIGCONT.
+    /// Resumes a worker with SIGCONT.
     pub fn resume(&mut self, number: usize) -> Result<()> {
         self.send(number, Signal::CONT)
     }
@@ -167,7 +167,7 @@ impl Crew {
         signal(self.workers[number].as_ref().context("no such worker")?, what)
     }
 
-    /// Whether the hold with this token came to its end undisturbed.
+    /// Whether the hold with this token finished undisturbed.
     pub fn has_finished(&self, token: u64) -> bool {
         self.finished.contains(&token)
     }
@@ -180,7 +180,7 @@ impl Crew {
         self.finished.last().copied().unwrap_or(0)
     }
 
-    /// Kill all workers and hear what they said last.
+    /// Kills all workers and reads their remaining reports.
     pub async fn stop(&mut self) -> Result<()> {
         let running: Vec<usize> = (0..self.workers.len()).filter(|n| self.workers[*n].is_some()).collect();
         for number in &running {

@@ -1,10 +1,10 @@
-//! The ledger: sections as the file shows them, and what must be true of them.
+//! Parses the ledger file into sections and verifies them.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 
-/// One hold's lines.
+/// The lines written during one hold of the lock.
 #[derive(Debug)]
 pub struct Section {
     pub token: u64,
@@ -17,7 +17,7 @@ pub struct Ledger {
     pub sections: Vec<Section>,
 }
 
-/// Read the file, line by line; an error where two sections are interleaved or a line is out of place.
+/// Parses the file. Fails if two sections are interleaved or a line is out of order.
 pub fn parse(text: &str) -> Result<Ledger> {
     let mut sections: Vec<Section> = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -45,7 +45,7 @@ pub fn parse(text: &str) -> Result<Ledger> {
 }
 
 impl Ledger {
-    /// Only those who were killed or paused may have left their section unfinished.
+    /// Checks that only killed or paused holders left a section unfinished.
     pub fn check(&self, interrupted: &BTreeSet<u64>) -> Result<()> {
         for section in self.sections.iter().filter(|section| !section.ended) {
             ensure!(
@@ -56,7 +56,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Sections that have their end.
+    /// Counts the complete sections.
     pub fn whole(&self) -> usize {
         self.sections.iter().filter(|section| section.ended).count()
     }

@@ -1,7 +1,7 @@
-//! Eight processes, one file, one lock: holders are killed and paused, and the file stays whole.
+//! Eight processes append to one file under a lock. Holders are killed and paused, and the file stays consistent.
 //!
-//! One program, two roles: the driver (default), which also runs the file's [`append`] service, and the `worker`.
-//! README.md tells the story; [`ledger`] is the verdict.
+//! The program has two roles: the driver (default), which also runs the file's [`append`] service, and the `worker`.
+//! README.md describes the scenario, and [`ledger`] verifies the result.
 
 mod append;
 mod crew;
@@ -19,10 +19,10 @@ use crate::append::AppendService;
 use crate::crew::{Crew, Said};
 
 const LOCK: &str = "ledger";
-/// Each finished hold leaves its token here, guarded by `If-Held`.
+/// The key to which each finished hold writes its token, guarded by `If-Held`.
 const LAST_TOKEN: &str = "ledger/last-token";
 const WORKERS: usize = 8;
-/// Short, so that a dead or paused holder does not make the example long.
+/// The TTL is short so that the example does not wait long for a dead or paused holder to expire.
 const TTL: Duration = Duration::from_secs(2);
 
 #[tokio::main]
@@ -58,7 +58,7 @@ async fn drive() -> Result<()> {
 struct Plan {
     kills: usize,
     pauses: usize,
-    /// Finished holds at the end, at least.
+    /// The minimum number of finished holds at the end.
     holds: usize,
 }
 
@@ -96,7 +96,7 @@ async fn play(folder: &Path, plan: Plan) -> Result<()> {
     Ok(())
 }
 
-/// `kill -9` whoever holds the lock; another gets it, and a new worker takes the place of the dead.
+/// Kills the lock's holder. Another worker acquires the lock, and a new worker replaces the dead one.
 async fn kill_a_holder(crew: &mut Crew) -> Result<()> {
     loop {
         let (holder, token) = crew.next_holder().await?;
@@ -115,7 +115,7 @@ async fn kill_a_holder(crew: &mut Crew) -> Result<()> {
     }
 }
 
-/// SIGSTOP whoever holds the lock until another has it, then SIGCONT: what the first still writes is refused.
+/// Pauses the lock's holder until another worker acquires the lock, then resumes it. Its late writes are rejected.
 async fn pause_a_holder(crew: &mut Crew) -> Result<()> {
     loop {
         let (holder, token) = crew.next_holder().await?;
@@ -140,7 +140,7 @@ async fn pause_a_holder(crew: &mut Crew) -> Result<()> {
     }
 }
 
-/// Hear how the file and the store refuse a late holder; false if it had no line left to write.
+/// Waits for the file and the store to reject a stale holder. Returns false if it had no line left to write.
 async fn both_refuse(crew: &mut Crew, holder: usize, token: u64) -> Result<bool> {
     let mut by_file = false;
     loop {
@@ -163,7 +163,7 @@ async fn both_refuse(crew: &mut Crew, holder: usize, token: u64) -> Result<bool>
     }
 }
 
-/// The guarded key has the token of the last finished hold, or of one that was interrupted after it.
+/// Checks that the guarded key has the token of the last finished hold, or of a later, interrupted one.
 async fn check_last_token(cluster: &Cluster, crew: &Crew) -> Result<()> {
     let entry = cluster.client().await?.kv().get(LAST_TOKEN).await?.context("no hold left its token")?;
     let value = entry.value.context("a key without a value")?;

@@ -1,8 +1,7 @@
-//! A worker: takes the lock, writes a section, releases. It never asks whether it still holds the lock.
+//! A worker, which acquires the lock, writes a section and releases the lock. It never checks that it still holds it.
 //!
-//! That is on purpose: a process can be paused between any question and the write that follows it. Only the token
-//! that travels with the write protects the file. (Code with more to do would use [`ClaimGuard::run`], which also stops
-//! the work.)
+//! That is deliberate: a process can be paused between any check and the write that follows. Only the fencing token
+//! sent with the write protects the file. (Longer jobs should use [`ClaimGuard::run`], which also cancels the work.)
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -36,7 +35,7 @@ pub async fn run() -> Result<()> {
     }
 }
 
-/// Write a section; false if the lock had passed to another meanwhile.
+/// Writes a section. Returns false if another worker acquired the lock meanwhile.
 async fn section(client: &Coracle, file: &mut Appender, lock: &ClaimGuard, name: &str) -> Result<bool> {
     let token = lock.token();
     say(&format!("holds {token}"))?;
@@ -59,7 +58,7 @@ async fn section(client: &Coracle, file: &mut Appender, lock: &ClaimGuard, name:
     }
 }
 
-/// After the file refused: the store must refuse as well.
+/// Checks that the store also rejects the token that the file rejected.
 async fn late_put(client: &Coracle, lock: &ClaimGuard) -> Result<()> {
     match guarded_put(client, lock).await {
         Ok(()) => bail!("the store took a write with the stale token {}", lock.token()),
@@ -71,7 +70,7 @@ async fn guarded_put(client: &Coracle, lock: &ClaimGuard) -> Result<(), Error> {
     client.kv().put(LAST_TOKEN, lock.token().to_string()).fence(lock.fence()).await.map(drop)
 }
 
-/// Tell the driver.
+/// Reports a line to the driver.
 fn say(line: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{line}")?;

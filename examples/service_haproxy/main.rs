@@ -1,7 +1,7 @@
-//! HAProxy whose backends follow a service: traffic over the living, none to those who left, no request lost.
+//! HAProxy's backends follow a service: traffic goes only to live instances, and no request is lost.
 //!
-//! One program, two roles: the driver (default) and the `backend`, an HTTP server that says its id. README.md tells the
-//! story; `follow.sh` is all that connects HAProxy to Coracle.
+//! The program has two roles: the driver (default) and the `backend`, an HTTP server that returns its ID. README.md
+//! describes the scenario. `follow.sh` is the only link between HAProxy and Coracle.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +16,7 @@ use coracle_examples::{
 };
 
 const SERVICE: &str = "web";
-/// Short, so that a dead backend does not make the example long.
+/// The TTL is short so that the example does not wait long for a dead backend to expire.
 const TTL: &str = "2s";
 
 #[tokio::main]
@@ -32,7 +32,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// A server that knows nothing of Coracle: `coracle service register` runs it.
+/// Runs a backend. It is unaware of Coracle: `coracle service register` runs it.
 async fn backend() -> Result<()> {
     let (id, port) = (std::env::var("CORACLE_SERVICE_ID")?, option("--port")?.parse()?);
     serve(port, move || id.clone()).await
@@ -52,7 +52,7 @@ async fn drive() -> Result<()> {
 struct Stage {
     urls: String,
     port: u16,
-    /// Requests of one look at the traffic.
+    /// The number of requests in one traffic sample.
     requests: usize,
 }
 
@@ -117,7 +117,7 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
 }
 
 impl Stage {
-    /// A backend under `coracle service register`: registered as long as it runs.
+    /// Starts a backend under `coracle service register`, which keeps it registered while it runs.
     fn backend(&self, id: &str, port: u16) -> Result<Process> {
         let port = port.to_string();
         let mut command = Command::new(coracle_binary()?);
@@ -130,7 +130,7 @@ impl Stage {
         Process::start(id, command.stdin(Stdio::null()).stderr(Stdio::null()))
     }
 
-    /// HAProxy as it is before it knows of anybody.
+    /// Starts HAProxy without any backends.
     fn haproxy(&self, folder: &Path) -> Result<Process> {
         let head = include_str!("haproxy.cfg")
             .replace("FOLDER", &folder.display().to_string())
@@ -158,7 +158,7 @@ impl Stage {
         )
     }
 
-    /// Wait until the configuration has a single server; how long that took.
+    /// Waits until the configuration has a single server, and returns how long that took.
     async fn one_server_left(&self, folder: &Path) -> Result<Duration> {
         let began = Instant::now();
         loop {
@@ -172,14 +172,14 @@ impl Stage {
         }
     }
 
-    /// One request through HAProxy: who answered.
+    /// Sends one request through HAProxy and returns the ID of the backend that responded.
     async fn ask(&self) -> Result<String> {
         let (status, body) = get(self.port, "/").await?;
         ensure!(status == 200, "HAProxy answers {status}: {}", body.trim());
         Ok(body)
     }
 
-    /// Who answers how often.
+    /// Counts the responses of each backend.
     async fn look(&self) -> Result<BTreeMap<String, usize>> {
         let mut answered = BTreeMap::new();
         for _ in 0..self.requests {
@@ -188,14 +188,15 @@ impl Stage {
         Ok(answered)
     }
 
-    /// All of these answer, and nobody else.
+    /// Checks that all of these backends respond, and no others.
     async fn only(&self, ids: &[&str]) -> Result<()> {
         let answered = self.look().await?;
         ensure!(answered.keys().eq(ids), "answers come from {answered:?}, not from {ids:?}");
         Ok(())
     }
 
-    /// Ask on until that is so for a while; how long it took. At the start nobody has to answer yet; later, none may fail.
+    /// Sends requests until only these backends have responded for a while, and returns how long that took. Requests may
+    /// fail during startup, but not afterwards.
     async fn until_only(&self, ids: &[&str]) -> Result<Duration> {
         let began = Instant::now();
         let mut failed = None;

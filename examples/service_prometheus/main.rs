@@ -1,6 +1,6 @@
-//! Prometheus scrapes what is registered: targets come, die, go, while the leader is killed.
+//! Prometheus scrapes registered instances while they start, crash and stop, and while the leader is killed.
 //!
-//! One program, two roles: the driver (default) and the `exporter`, which registers itself. README.md tells the story.
+//! The program has two roles: the driver (default) and the `exporter`, which registers itself. See README.md.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +15,7 @@ use coracle_examples::{
 use serde::Deserialize;
 
 const SERVICE: &str = "exporters";
-/// Short, so that a dead exporter does not make the example long.
+/// The TTL is short so that the example does not wait long for a dead exporter to expire.
 const TTL: Duration = Duration::from_secs(2);
 const DEREGISTER_AFTER: Duration = Duration::from_secs(4);
 
@@ -32,7 +32,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// A process with something to scrape, registered for as long as it lives.
+/// Runs an exporter, which serves metrics and stays registered while it runs.
 async fn exporter() -> Result<()> {
     let (id, port) = (option("--id")?, option("--port")?.parse()?);
     let client = Coracle::connect([option("--url")?]).await?;
@@ -122,7 +122,7 @@ fn start(id: &str, port: u16, urls: &str) -> Result<Process> {
     Process::start(id, command.stdin(Stdio::null()))
 }
 
-/// Prometheus with a configuration that knows no target: where to ask is all.
+/// Starts Prometheus with a configuration that lists no targets, only the discovery URL.
 fn prometheus(program: &Path, folder: &Path, node: &str, port: u16) -> Result<Process> {
     let config = folder.join("prometheus.yml");
     let text = include_str!("prometheus.yml").replace("http://127.0.0.1:7070", node);
@@ -153,7 +153,7 @@ struct Target {
     health: String,
 }
 
-/// What Prometheus knows, from its own API: exporters by id, `up`, or `down` with the status that Coracle told.
+/// Queries Prometheus for the state of each exporter: `up`, or `down` with the status that Coracle reported.
 async fn targets(port: u16) -> Result<BTreeMap<String, String>> {
     let (status, body) = get(port, "/api/v1/targets?state=active").await?;
     ensure!(status == 200, "Prometheus answers {status}");
@@ -169,7 +169,7 @@ async fn targets(port: u16) -> Result<BTreeMap<String, String>> {
     Ok(known)
 }
 
-/// Wait until Prometheus knows just these; how long that took.
+/// Waits until Prometheus has exactly these targets, and returns how long that took.
 async fn until(port: u16, what: &str, expected: &BTreeMap<String, String>) -> Result<Duration> {
     let began = Instant::now();
     loop {

@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use coracle_client::Coracle;
 
-/// Three nodes; killed when dropped.
+/// A three-node cluster. Its processes are killed when it is dropped.
 pub struct Cluster {
     pub nodes: Vec<Node>,
     folder: PathBuf,
 }
 
-/// One node: how it is started, and its process while it runs.
+/// One node: its command line, and its process while it runs.
 pub struct Node {
     pub name: String,
     pub url: String,
@@ -27,10 +27,10 @@ pub struct Node {
 }
 
 impl Cluster {
-    /// Start three nodes with their data and logs in `folder`, and wait until each serves.
+    /// Starts three nodes with their data and logs in `folder`, and waits until all are ready.
     ///
     /// # Errors
-    /// A process cannot be started, or one is not ready within 30 s.
+    /// Fails if a process cannot be started or is not ready within 30 s.
     pub async fn start(folder: &Path, flags: &[&str]) -> Result<Self> {
         let binary = crate::coracle_binary()?;
         let ports = free_ports(6)?;
@@ -77,15 +77,15 @@ impl Cluster {
     }
 
     /// # Errors
-    /// No node answers.
+    /// Fails if no node responds.
     pub async fn client(&self) -> Result<Coracle> {
         Ok(Coracle::connect([self.urls()]).await?)
     }
 
-    /// The node that leads, once one does.
+    /// Waits for a leader and returns its node.
     ///
     /// # Errors
-    /// None does within 10 s.
+    /// Fails if there is no leader within 10 s.
     pub async fn leader(&mut self) -> Result<&mut Node> {
         let end = Instant::now() + Duration::from_secs(10);
         let name = loop {
@@ -103,7 +103,7 @@ impl Cluster {
         self.nodes.iter_mut().find(|node| node.name == name).context("a leader that is none of our nodes")
     }
 
-    /// Where data and logs are.
+    /// Returns the directory of the data and logs.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
@@ -111,10 +111,10 @@ impl Cluster {
 }
 
 impl Node {
-    /// Start the process; what it prints is appended to its log.
+    /// Starts the process and appends its output to the node's log.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// Fails if the process cannot be started.
     pub fn start(&mut self) -> Result<()> {
         let log = File::options().create(true).append(true).open(&self.log)?;
         let child = Command::new(&self.binary)
@@ -129,10 +129,10 @@ impl Node {
         Ok(())
     }
 
-    /// `kill -9`, and wait until the process is gone.
+    /// Sends SIGKILL and waits until the process has exited.
     ///
     /// # Errors
-    /// The operating system refuses.
+    /// Fails if the process cannot be killed.
     pub fn kill(&mut self) -> Result<()> {
         if let Some(mut child) = self.process.take() {
             child.kill()?;
@@ -141,10 +141,10 @@ impl Node {
         Ok(())
     }
 
-    /// Wait until the node serves.
+    /// Waits until the node is ready.
     ///
     /// # Errors
-    /// It does not within `patience`; says what the process printed last.
+    /// Fails if it is not ready within `patience`. The error includes the end of its log.
     pub async fn ready(&self, patience: Duration) -> Result<()> {
         let client = Coracle::builder()
             .endpoints([self.url.as_str()])
@@ -172,11 +172,11 @@ impl Drop for Node {
     }
 }
 
-/// Ports that nobody listens on, each given out once. Below those that connections get from the operating system: or one
-/// could be taken before its server is up.
+/// Returns free ports, each at most once. They are below the operating system's ephemeral range, because an outgoing
+/// connection could otherwise take one before its server starts.
 ///
 /// # Errors
-/// There are none.
+/// Fails if no port is free.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     const PORTS: std::ops::Range<u32> = 10_000..32_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);

@@ -1,4 +1,4 @@
-//! What the examples share: a local cluster of real processes, to be killed at will.
+//! Helpers that the examples share, such as a local cluster of real processes that an example can kill.
 
 mod cluster;
 mod peer;

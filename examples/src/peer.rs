@@ -1,4 +1,4 @@
-//! Programs of others that an example talks to, and the simplest HTTP.
+//! Helpers to run third-party programs, and a minimal HTTP client and server.
 
 use std::path::PathBuf;
 use std::process::{Child, Command};
@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::Signal;
 
-/// A process that ends with its owner.
+/// A child process that is stopped when this value is dropped.
 pub struct Process {
     pub name: String,
     child: Child,
@@ -18,7 +18,7 @@ pub struct Process {
 
 impl Process {
     /// # Errors
-    /// It cannot be started.
+    /// Fails if the process cannot be started.
     pub fn start(name: &str, command: &mut Command) -> Result<Self> {
         let child = command.spawn().with_context(|| format!("cannot start {name}"))?;
         Ok(Self { name: name.to_owned(), child })
@@ -30,15 +30,15 @@ impl Process {
     }
 
     /// # Errors
-    /// The operating system refuses.
+    /// Fails if the signal cannot be sent.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         crate::signal(&self.child, signal)
     }
 
-    /// Wait for its end.
+    /// Waits for the process to exit.
     ///
     /// # Errors
-    /// It does not end in time.
+    /// Fails if it does not exit in time.
     pub async fn ended(&mut self, patience: Duration) -> Result<std::process::ExitStatus> {
         let end = Instant::now() + patience;
         loop {
@@ -61,10 +61,10 @@ impl Drop for Process {
     }
 }
 
-/// A program of the system, by its name.
+/// Finds an installed program by name.
 ///
 /// # Errors
-/// It is not installed; says how to change that.
+/// Fails if it is not installed. The error says how to install it.
 pub fn installed(program: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
@@ -76,10 +76,10 @@ pub fn installed(program: &str) -> Result<PathBuf> {
         })
 }
 
-/// `GET` over a connection of its own: the status and the body.
+/// Sends a `GET` on a new connection and returns the status and the body.
 ///
 /// # Errors
-/// Nobody answers within two seconds, or it is no HTTP.
+/// Fails if there is no response within two seconds, or if the response is not HTTP.
 pub async fn get(port: u16, path: &str) -> Result<(u16, String)> {
     let asking = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
@@ -97,10 +97,10 @@ pub async fn get(port: u16, path: &str) -> Result<(u16, String)> {
     Ok((status, body.to_owned()))
 }
 
-/// Answer every request on the port with `body`, for ever.
+/// Responds to every request on the port with `body`, forever.
 ///
 /// # Errors
-/// The port is taken.
+/// Fails if the port is in use.
 pub async fn serve(port: u16, body: impl Fn() -> String) -> Result<()> {
     let listener = TcpListener::bind(("127.0.0.1", port)).await?;
     loop {

@@ -1,4 +1,4 @@
-//! Programs: where the server's is, how ours are called, how any of them is signalled.
+//! Helpers to find the `coracle` binary, parse an example's arguments, and signal child processes.
 
 use std::path::PathBuf;
 use std::process::Child;
@@ -6,10 +6,10 @@ use std::process::Child;
 use anyhow::{Context, Result, bail};
 pub use rustix::process::Signal;
 
-/// The `coracle` program: `CORACLE_BIN`, or beside the running one.
+/// Finds the `coracle` binary: at `CORACLE_BIN`, or next to the running program.
 ///
 /// # Errors
-/// It is at neither place.
+/// Fails if it is in neither place.
 pub fn coracle_binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("CORACLE_BIN") {
         return std::path::absolute(path).context("CORACLE_BIN is not a path");
@@ -23,10 +23,10 @@ pub fn coracle_binary() -> Result<PathBuf> {
         .context("no coracle program beside this one: run `cargo build -p coracle`, or set CORACLE_BIN")
 }
 
-/// Make sure that there are no arguments but `--short`, and these options with a value each.
+/// Checks that the only arguments are `--short` and these options, each with a value.
 ///
 /// # Errors
-/// There is another, or a value is missing.
+/// Fails on an unknown argument or a missing value.
 pub fn check_arguments(options: &[&str]) -> Result<()> {
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
@@ -58,15 +58,15 @@ pub fn options(name: &str) -> Vec<String> {
 /// The value of `--name VALUE`.
 ///
 /// # Errors
-/// It is missing.
+/// Fails if the option is missing.
 pub fn option(name: &str) -> Result<String> {
     options(name).pop().with_context(|| format!("{name} is missing"))
 }
 
-/// Send a signal to a child that has not been waited for.
+/// Sends a signal to a child that has not been waited for.
 ///
 /// # Errors
-/// The operating system refuses.
+/// Fails if the signal cannot be sent.
 pub fn signal(child: &Child, signal: Signal) -> Result<()> {
     let pid = i32::try_from(child.id()).ok().and_then(rustix::process::Pid::from_raw);
     rustix::process::kill_process(pid.context("not a process id")?, signal)?;

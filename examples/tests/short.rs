@@ -1,4 +1,4 @@
-//! Every example in its short form, as its README says to run it.
+//! Runs the short form of every example, as its README describes.
 
 #[path = "../../tests/src/skip.rs"]
 mod skip;

@@ -42,7 +42,7 @@ fn usage_errors_end_with_2_and_say_so_on_stderr() {
 fn a_name_that_urls_lose_is_never_sent() {
     let output = coracle(&["group", "rm", "..", "3"]);
     assert_eq!(code(&output), Some(2), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("steps within the path"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("relative path segments"));
 }
 
 #[test]

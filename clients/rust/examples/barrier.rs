@@ -1,4 +1,4 @@
-//! Three workers that go from step to step together, and a program that waits until all are done.
+//! Three workers synchronize after each step, and the main program waits until all have finished.
 //!
 //! `cargo run -p coracle-client --example barrier`
 
@@ -18,7 +18,7 @@ async fn main() -> anyhow::Result<()> {
     let done = coracle.latch("done");
     done.create_for(["w1", "w2", "w3"]).await?;
 
-    // As a rule each runs on a machine of its own.
+    // In production, each worker usually runs on its own machine.
     try_join_all(["w1", "w2", "w3"].map(|name| work(&coracle, name))).await?;
 
     done.wait(Duration::from_mins(1)).await?;

@@ -1,4 +1,4 @@
-//! Settings that many machines follow: each has a copy, and hears of every change at once.
+//! Keeps a local copy of shared settings and updates it on every change.
 //!
 //! `cargo run -p coracle-client --example config`, then `coracle kv put config/web/color red`
 

@@ -1,4 +1,4 @@
-//! Ids that nobody else gets, and seats that are not sold twice.
+//! Uses counters to allocate unique IDs and to sell a limited number of seats.
 //!
 //! `cargo run -p coracle-client --example counter`
 

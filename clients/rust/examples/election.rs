@@ -1,4 +1,4 @@
-//! A job that runs on one machine of several: start this on all of them.
+//! Runs a job on only one of several machines. Start this program on all of them.
 //!
 //! `cargo run -p coracle-client --example election`
 
@@ -26,7 +26,7 @@ async fn main() -> anyhow::Result<()> {
 
 async fn work(coracle: &Coracle, fence: Fence) -> anyhow::Result<()> {
     loop {
-        // Your job goes here. The token goes with each write: one that comes too late is refused.
+        // Your job goes here. Send the fencing token with each write, so that a former leader's writes are rejected.
         coracle.kv().put("cron/last", "done").fence(fence.clone()).await?;
         tokio::time::sleep(Duration::from_mins(1)).await;
     }

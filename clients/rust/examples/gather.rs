@@ -1,4 +1,4 @@
-//! Map and reduce: ten parts are made side by side, and all of them go to one that finishes.
+//! Map and reduce: ten parts are produced in parallel, and one worker combines them.
 //!
 //! `cargo run -p coracle-client --example gather`
 

@@ -1,4 +1,4 @@
-//! Divide the work among all who run this: start it in several terminals, each with a name of its own, and stop one.
+//! Divides work among the members of a group. Start it in several terminals with different names, then stop one.
 //!
 //! `cargo run -p coracle-client --example group w1`
 

@@ -1,4 +1,4 @@
-//! The first program: write a value, and read it.
+//! Writes a value and reads it back.
 //!
 //! `cargo run -p coracle-client --example hello`
 

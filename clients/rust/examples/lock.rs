@@ -1,4 +1,4 @@
-//! Deploy under a lock: one at a time on all machines, the others wait in line.
+//! Deploys under a lock, so that one machine deploys at a time while the others wait.
 //!
 //! `cargo run -p coracle-client --example lock`
 
@@ -25,7 +25,7 @@ async fn main() -> anyhow::Result<()> {
 async fn deploy(coracle: &Coracle, fence: Fence) -> anyhow::Result<()> {
     // Your work goes here.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    // The token goes with each write: one that comes too late is refused.
+    // Send the fencing token with each write, so that the write is rejected if the lock has been lost.
     coracle.kv().put("deployed/version", "1.4.2").fence(fence).await?;
     Ok(())
 }

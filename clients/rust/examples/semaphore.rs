@@ -1,4 +1,4 @@
-//! Four jobs at a time on all machines together; the fifth waits.
+//! Runs at most four jobs at a time across all machines. The fifth waits.
 //!
 //! `cargo run -p coracle-client --example semaphore`
 

@@ -1,4 +1,4 @@
-//! Register an instance, find one to call, and say goodbye.
+//! Registers a service instance, picks an instance to call, and deregisters.
 //!
 //! `cargo run -p coracle-client --example service`
 

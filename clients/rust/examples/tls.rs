@@ -1,4 +1,4 @@
-//! A cluster that speaks TLS, with an authority of its own in `ca.pem`.
+//! Connects to a cluster over TLS, trusting the private CA in `ca.pem`.
 //!
 //! `CORACLE_URL=https://localhost:7070 cargo run -p coracle-client --example tls`
 

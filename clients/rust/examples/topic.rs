@@ -1,4 +1,4 @@
-//! One topic, read in two ways: live by whoever is there, and by a subscription that keeps its place.
+//! Reads a topic in two ways: as a live stream, and through a subscription that remembers its position.
 //!
 //! `cargo run -p coracle-client --example topic`, then `coracle topic pub orders.paid 4711`
 
@@ -14,7 +14,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A screen: what is published while nobody looks is not shown.
+/// A live display, which misses the messages that are published while it is not running.
 async fn show(coracle: &Coracle) -> anyhow::Result<()> {
     let mut orders = coracle.topic("orders.*").subscribe().from_now();
     while let Some(update) = orders.next().await {
@@ -27,7 +27,7 @@ async fn show(coracle: &Coracle) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Invoices: none is left out, also of the orders that came while this was not running.
+/// Invoicing, which gets every order, including those published while it was not running.
 async fn bill(coracle: &Coracle) -> anyhow::Result<()> {
     let invoices = coracle.topic("orders.paid").subscription("invoices");
     invoices.configure(&SubscriptionConfig::default()).await?;

@@ -1,4 +1,4 @@
-//! Sell a piece: stock, order, shipping and news change together, or nothing does.
+//! Sells an item in one transaction that updates the stock, the order, the shipping queue and a topic.
 //!
 //! `cargo run -p coracle-client --example transaction`
 
@@ -14,7 +14,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// May be called again for the same order, also after an error: it is sold once.
+/// Idempotent: calling it again for the same order, even after an error, sells the item only once.
 async fn sell(coracle: &Coracle, order: &str) -> anyhow::Result<bool> {
     loop {
         if coracle.kv().get(order).await?.is_some() {
@@ -31,6 +31,6 @@ async fn sell(coracle: &Coracle, order: &str) -> anyhow::Result<bool> {
         if sale.await?.succeeded {
             return Ok(true);
         }
-        // Somebody was faster: look again.
+        // Another client changed the keys first, so read them again.
     }
 }

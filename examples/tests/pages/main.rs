@@ -1,8 +1,8 @@
-//! What the pages print, typed line by line as a reader would: README.md, the guide and the recipes.
+//! Runs the commands in README.md, the guide and the recipes line by line, as a reader would.
 //!
-//! Each page has a node and an empty folder of its own. What a reader must know of a line stands in its comment, and the
-//! test reads it there: `409 lock_held: …` for an answer that refuses, `exit code 4`, `Ctrl-C` for what goes on for ever,
-//! `{"revision":1,…}` for an answer. Blocks with another language than `sh` are not typed.
+//! Each page gets its own node and an empty folder. The test takes the expected result of a command from its comment:
+//! `409 lock_held: …` for an error response, `exit code 4`, `Ctrl-C` for a command that runs until it is interrupted,
+//! and `{"revision":1,…}` for a response body. Only `sh` blocks are run.
 
 mod page;
 mod run;
@@ -14,7 +14,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the repository").to_owned()
 }
 
-/// Run pages, given by their paths in the repository, and show all that is wrong.
+/// Runs pages, given by their paths in the repository, and reports all failures.
 fn works(pages: impl IntoIterator<Item = String>) {
     let wrong: Vec<String> = pages.into_iter().filter_map(|page| run::page(&root(), &page).err()).collect();
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n\n"));

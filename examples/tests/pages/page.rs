@@ -1,25 +1,25 @@
-//! A page's commands, and what it says about each.
+//! Parses the commands of a documentation page and the results that their comments promise.
 
 use std::process::Command;
 
 /// The lines of one `sh` block.
 #[derive(Debug, PartialEq)]
 pub struct Block {
-    /// Its first line says that it is typed in another terminal.
+    /// Whether its first line says to run it in another terminal.
     pub elsewhere: bool,
     pub commands: Vec<Typed>,
 }
 
-/// A command as it is typed, over one line or several.
+/// A command, which may span several lines.
 #[derive(Debug, PartialEq)]
 pub struct Typed {
-    /// Where it stands in the page, from 1.
+    /// Its line number in the page, from 1.
     pub line: usize,
     pub text: String,
     pub note: Note,
 }
 
-/// What the comment at the end of a command, and comments alone below it, promise.
+/// The expected result, from the command's trailing comment and the comment lines below it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Note {
     /// `409 lock_held: …`
@@ -50,10 +50,10 @@ impl Note {
     }
 }
 
-/// The blocks of a page that are typed.
+/// Returns the blocks of a page that the test runs.
 ///
 /// # Errors
-/// A block is no whole command, or has commands that nobody runs, without a reason.
+/// Fails if a block ends with an incomplete command, or has commands that are skipped without a stated reason.
 pub fn blocks(text: &str) -> Result<Vec<Block>, String> {
     let lines: Vec<&str> = text.lines().collect();
     let (mut blocks, mut at) = (Vec::new(), 0);
@@ -80,7 +80,7 @@ pub fn blocks(text: &str) -> Result<Vec<Block>, String> {
     Ok(blocks)
 }
 
-/// Lines, of which the first has this number in the page.
+/// Parses lines into commands, given the page's line number of the first.
 fn block(lines: &[&str], first: usize) -> Result<Block, String> {
     let elsewhere = lines.first().is_some_and(|line| line.starts_with('#') && line.contains("terminal"));
     let mut commands: Vec<Typed> = Vec::new();
@@ -108,7 +108,7 @@ fn block(lines: &[&str], first: usize) -> Result<Block, String> {
     }
 }
 
-/// Whether bash would run this, or wait for more lines. It warns of a here-document that has no end.
+/// Whether bash would run this text without waiting for more lines. It warns of an unterminated here-document.
 fn whole(text: &str) -> bool {
     let parsed = Command::new("bash").args(["-n", "-c", text]).output().expect("bash");
     parsed.status.success() && parsed.stderr.is_empty() && !text.trim_end().ends_with('\\')

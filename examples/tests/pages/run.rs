@@ -1,4 +1,4 @@
-//! A page that is worked through: its lines typed in order, and what they answer held against what it says.
+//! Runs the commands of a page in order and compares their output with what the page promises.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -8,31 +8,31 @@ use coracle_examples::{coracle_binary, free_ports};
 use crate::page::{Block, Note, Typed, blocks};
 use crate::terminal::{Running, Terminal, eventually};
 
-/// For a whole page.
+/// The timeout for a whole page.
 const PATIENCE: Duration = Duration::from_mins(1);
-/// For what goes on for ever, or waits in another terminal.
+/// The time given to a command that runs until it is interrupted, or that waits in another terminal.
 const MOMENT: Duration = Duration::from_secs(2);
-/// For a cluster to come up, and for an answer that the page shows; it is taken as soon as it is there.
+/// The timeout for a cluster to start, and for output that the page shows to appear.
 const START: Duration = Duration::from_secs(30);
-/// Before the status that curl writes to standard error after each answer.
+/// The prefix of the status that curl writes to standard error after each response.
 const STATUS: &str = "HTTP status ";
-/// A port at which a node runs for the pages, as they say; else each page gets one of its own.
+/// The port that the pages use for their node. The test gives each page a different one.
 const PORT: &str = "CORACLE_PAGES_PORT";
 
-/// What one page is typed into.
+/// The environment in which one page runs.
 struct Desk<'a> {
     page: &'a str,
     port: u16,
     terminals: usize,
-    /// Those beside the first one, which end with the page; then their folder goes.
+    /// The additional terminals. They end with the page, before their folder is removed.
     open: Vec<Terminal>,
     folder: tempfile::TempDir,
 }
 
-/// Work through the page at `root`/`name`.
+/// Runs the page at `root`/`name`.
 ///
 /// # Errors
-/// Page, line, command and output of the first that is not as the page says.
+/// Returns the page, line, command and output of the first command that does not behave as documented.
 pub fn page(root: &Path, name: &str) -> Result<(), String> {
     let text = std::fs::read_to_string(root.join(name)).map_err(|error| format!("{name}: {error}"))?;
     let blocks = blocks(&text).map_err(|error| format!("{name}:{error}"))?;
@@ -54,7 +54,7 @@ pub fn page(root: &Path, name: &str) -> Result<(), String> {
     desk.work(&blocks)
 }
 
-/// The first port of three nodes, each 100 above the one before and with a port for peers. No two pages share them.
+/// Returns the first port for three nodes, which are 100 apart and each have a peer port. Pages never share ports.
 fn ports() -> u16 {
     let free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
     let mut candidates = std::iter::repeat_with(|| free_ports(1).expect("a free port")[0]);
@@ -63,13 +63,13 @@ fn ports() -> u16 {
     candidates.find(all).expect("it goes on for ever")
 }
 
-/// Whether it says or does something in time.
+/// Whether the command prints something or finishes in time.
 fn started(running: &Running, patience: Duration) -> bool {
     eventually(patience, || running.ended().is_some() || !running.said().0.is_empty())
 }
 
 impl Desk<'_> {
-    /// A terminal with `coracle` and a curl that says what the status was.
+    /// Opens a terminal with `coracle`, and with a curl that reports the HTTP status.
     fn terminal(&mut self) -> Terminal {
         let folder = self.folder.path();
         let (desk, home, programs) = (folder.join("desk"), folder.join("home"), folder.join("bin"));
@@ -93,7 +93,7 @@ impl Desk<'_> {
         Terminal::open(&desk, folder.join(format!("terminal-{}", self.terminals)), &environment)
     }
 
-    /// A command with the ports that are ours.
+    /// Replaces the ports in a command with those of this run.
     fn as_here(&self, text: &str) -> String {
         let text = text.replace("coracle dev", &format!("coracle dev --base-port {}", self.port));
         let nodes = [0, 100, 200].into_iter();
@@ -130,7 +130,7 @@ impl Desk<'_> {
         Ok(())
     }
 
-    /// Type a command, and see it end: by itself, or by Ctrl-C if the page says so.
+    /// Runs a command until it exits, or interrupts it with Ctrl-C if the page says so.
     fn try_out(&self, here: &mut Terminal, typed: &Typed, end: Instant) -> Result<(), String> {
         let running = here.enter(&self.as_here(&typed.text));
         let mut note = typed.note.clone();
@@ -164,7 +164,7 @@ impl Desk<'_> {
     }
 }
 
-/// What is not as the page says, up to here.
+/// Describes how the result so far differs from what the page promises.
 fn wrong(note: &Note, running: &Running) -> Option<String> {
     let (out, err) = running.said();
     let status = err.lines().rev().find_map(|line| line.strip_prefix(STATUS)?.parse::<u16>().ok());
@@ -183,7 +183,7 @@ fn wrong(note: &Note, running: &Running) -> Option<String> {
     Some(format!("the answer is not {missing}"))
 }
 
-/// Whether the output has an answer in it, of which `…` is any part, and numbers are any numbers.
+/// Whether the output contains the expected response. `…` matches any text, and a number matches any number.
 fn shows(output: &str, answer: &str) -> bool {
     let (output, answer) = (plain(output), plain(answer));
     let mut rest = output.as_str();
@@ -194,7 +194,7 @@ fn shows(output: &str, answer: &str) -> bool {
     })
 }
 
-/// Without white space, and with 0 for each number.
+/// Removes white space and replaces each number with 0.
 fn plain(text: &str) -> String {
     let mut plain = String::new();
     for character in text.chars().filter(|character| !character.is_whitespace()) {

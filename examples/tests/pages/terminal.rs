@@ -1,4 +1,4 @@
-//! A terminal: a shell into which commands are typed, and Ctrl-C.
+//! A simulated terminal: a shell that accepts commands and Ctrl-C.
 
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -10,20 +10,20 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 pub struct Terminal {
     shell: Child,
-    /// Gone once nothing more is typed.
+    /// The shell's input, or `None` once it is closed.
     keys: Option<ChildStdin>,
-    /// What the commands print.
+    /// Where the output of the commands goes.
     prints: PathBuf,
     typed: usize,
 }
 
-/// A command that was typed. It begins once those before it have ended.
+/// A submitted command. It starts once the earlier ones have finished.
 pub struct Running {
     prints: PathBuf,
     number: usize,
 }
 
-/// Look until it is so; whether it was in time.
+/// Polls until the condition holds, and returns whether it did so in time.
 pub fn eventually(patience: Duration, mut so: impl FnMut() -> bool) -> bool {
     let end = Instant::now() + patience;
     loop {
@@ -38,7 +38,7 @@ pub fn eventually(patience: Duration, mut so: impl FnMut() -> bool) -> bool {
 }
 
 impl Terminal {
-    /// A shell in `folder`, with nothing in its environment but this.
+    /// Starts a shell in `folder` with only the given environment.
     pub fn open(folder: &Path, prints: PathBuf, environment: &[(&str, String)]) -> Self {
         std::fs::create_dir_all(&prints).expect("a folder");
         // A shell cannot trap Ctrl-C if whoever started these tests has it ignored, as background jobs of a script have.
@@ -69,7 +69,7 @@ impl Terminal {
         running
     }
 
-    /// Ctrl-C.
+    /// Interrupts the running command, as Ctrl-C does.
     pub fn interrupt(&self) {
         self.signal(Signal::INT);
     }

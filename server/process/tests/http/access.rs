@@ -1,4 +1,4 @@
-//! Who may do what, on a node that is closed.
+//! Tests of authentication and authorization on a single node, and the helpers that they share.
 
 mod audit;
 mod delegation;
@@ -23,7 +23,7 @@ use crate::server::{Running, start};
 
 const ADMIN: &str = "cor_0123456789012345678901234567890123456789012";
 
-/// Somebody who sends one `Authorization`, or none.
+/// A client that sends a fixed `Authorization` header, or none.
 #[derive(Clone)]
 pub struct Who {
     address: SocketAddr,
@@ -47,7 +47,7 @@ impl Who {
         self.authorization.iter().map(|it| ("Authorization", it.as_str())).collect()
     }
 
-    /// Send `METHOD /path` on a connection of its own.
+    /// Sends `METHOD /path` on a new connection.
     async fn send(&self, line: &str, more: &[(&str, &str)], body: &str) -> Client {
         let (method, target) = line.split_once(' ').unwrap();
         let mut client = Client::connect(self.address).await;
@@ -66,21 +66,21 @@ impl Who {
         self.call_with(line, &[], body).await
     }
 
-    /// The JSON of an answer that must be a good one.
+    /// Makes a request that must succeed, and returns its JSON body.
     pub async fn may(&self, line: &str, body: &str) -> Value {
         let answer = self.call(line, body).await;
         assert!(answer.status < 300, "{line}: {}", answer.text());
         serde_json::from_slice(&answer.body).unwrap_or_default()
     }
 
-    /// The problem of an answer that must be one with this code.
+    /// Makes a request that must fail with `code`, and returns the problem.
     async fn gets(&self, code: &str, line: &str, body: &str) -> Value {
         let answer = self.call(line, body).await;
         assert_eq!(answer.code(), code, "{line} {body}: {}", answer.text());
         answer.json()
     }
 
-    /// It is refused, for want of this rule.
+    /// Checks that the request is denied because the rule `missing` is not granted.
     async fn lacks(&self, missing: &str, line: &str, body: &str) {
         assert_eq!(self.gets("permission_denied", line, body).await["missing"], missing, "{line} {body}");
     }
@@ -105,19 +105,19 @@ impl Who {
         self.bearing(made["token"].as_str().unwrap())
     }
 
-    /// A token with a role of its own name.
+    /// Creates a token with a role of the same name that has `rules`.
     async fn with(&self, name: &str, rules: &[&str]) -> Self {
         self.allow(name, rules).await;
         self.token(name, json!({ "roles": [name] })).await
     }
 
-    /// Close the cluster, and be its administrator.
+    /// Enables authentication and returns the administrator.
     pub async fn close(&self) -> Self {
         self.may("POST /v1/auth/init", &json!({ "token": ADMIN }).to_string()).await;
         self.bearing(ADMIN)
     }
 
-    /// Until so many requests wait.
+    /// Waits until `count` requests are waiting on the node.
     async fn until_parked(&self, count: usize) {
         let line = format!("\ncoracle_parked_requests {count}\n");
         eventually(&line, async || self.call("GET /metrics", "").await.text().contains(&line)).await;

@@ -1,4 +1,4 @@
-//! What browsers and the people before them need: a first page, links that hold, an `EventSource` that comes back.
+//! Tests of what browsers need: the home page, working links, and `EventSource` reconnection.
 
 use crate::client::{Client, request};
 use crate::server::start;

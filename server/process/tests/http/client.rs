@@ -1,4 +1,4 @@
-//! A bare HTTP/1.1 client: what is written is what is sent.
+//! A minimal HTTP/1.1 client that sends exactly the bytes that a test gives it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,16 +6,16 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Nothing in these tests takes longer.
+/// The timeout for any single step of these tests.
 pub const PATIENCE: Duration = Duration::from_mins(1);
 
-/// One connection.
+/// One HTTP/1.1 connection.
 pub struct Client {
     stream: TcpStream,
     pub buffer: Vec<u8>,
 }
 
-/// An answer: status, headers in lower case, body.
+/// An HTTP response. Header names are in lower case.
 #[derive(Debug, Clone)]
 pub struct Answer {
     pub status: u16,
@@ -52,7 +52,7 @@ impl Client {
         self.stream.write_all(bytes).await.unwrap();
     }
 
-    /// One request with a body; the length is added.
+    /// Sends a request with a body, adding `Content-Length`, and returns the response.
     pub async fn call(&mut self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
         self.send(&request(method, path, headers, body)).await;
         self.answer(method == "HEAD").await
@@ -70,7 +70,7 @@ impl Client {
         self.call("POST", path, &[], body).await
     }
 
-    /// The head of the next answer; its body is left in the buffer.
+    /// Reads the head of the next response and leaves its body in the buffer.
     pub async fn head(&mut self) -> Option<Answer> {
         loop {
             if let Some(end) = find(&self.buffer, b"\r\n\r\n") {
@@ -93,7 +93,7 @@ impl Client {
         self.rest(head, bodiless).await
     }
 
-    /// The answer whose head was read before.
+    /// Reads the body of a response whose head has already been read.
     pub async fn rest(&mut self, mut answer: Answer, bodiless: bool) -> Answer {
         let length = answer.header("content-length").and_then(|l| l.parse::<usize>().ok());
         if bodiless || answer.status == 304 || answer.status == 204 {
@@ -130,7 +130,7 @@ impl Client {
         }
     }
 
-    /// More bytes into the buffer; 0 at the end of the connection.
+    /// Reads more bytes into the buffer and returns their number, which is 0 at the end of the connection.
     pub async fn fill(&mut self) -> usize {
         let mut part = vec![0; 16 * 1024];
         let read = tokio::time::timeout(PATIENCE, self.stream.read(&mut part)).await.expect("bytes in time");
@@ -215,7 +215,7 @@ impl Frames {
         serde_json::from_str(&line).unwrap_or_else(|e| panic!("{e}: {line}"))
     }
 
-    /// The next frame that is no progress mark.
+    /// Returns the next frame that is not a progress frame.
     pub async fn news(&mut self) -> serde_json::Value {
         loop {
             let frame = self.frame().await;

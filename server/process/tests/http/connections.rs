@@ -1,4 +1,4 @@
-//! Connections of ordinary clients: refusals arrive and name their cause, a stop can be seen.
+//! Tests that errors reach ordinary clients and name their cause, and that clients can see a shutdown coming.
 
 use crate::client::{Client, Frames, PATIENCE, request};
 use crate::server::start;
@@ -18,8 +18,8 @@ async fn what_is_wrong_with_a_head_is_named() {
     let running = start(|_| {}).await;
     let get = |path| request("GET", path, &[], b"");
     for (head, words) in [
-        (get("/v1/topics/orders.>/messages"), "%3E in a URL in place of the character >"),
-        (get("/v1/kv/\"é\" b"), "%20 in a URL in place of a space"),
+        (get("/v1/topics/orders.>/messages"), "the URL contains the character >; escape it as %3E"),
+        (get("/v1/kv/\"é\" b"), "the URL contains a space; escape it as %20"),
         (get("/v1/kv?prefix=\"a\""), "%22"),
         (b"GET /v1/kv/caf\xe9 HTTP/1.1\r\n\r\n".to_vec(), "not UTF-8"),
         (request("GET", "/", &[("A", "b"); 100], b""), "limit=headers max=100"),

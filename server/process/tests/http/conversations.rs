@@ -1,9 +1,9 @@
-//! Golden conversations: `testdata/*.txt`, each against a node of its own. `REWRITE=1` writes what is answered.
+//! Golden tests: runs each of `testdata/*.txt` against a new node. `REWRITE=1` records the actual responses.
 //!
-//! A request is a line `METHOD PATH`, then headers, then lines of a body that begin with `> `. Under `----` stands the
-//! answer. `bob: METHOD PATH` leaves the request running and `bob?` takes its answer; `tail= METHOD PATH` opens a
-//! stream, `tail! N` takes its next N lines, and `tail.` closes it. What differs from run to run is written as
-//! `<time>`, `<span>`, `<request>`; session ids are `<s1>`, `<s2>`, in answers and in requests.
+//! A request is a line `METHOD PATH`, then headers, then body lines that begin with `> `. The response follows `----`.
+//! `bob: METHOD PATH` leaves the request running and `bob?` reads its response. `tail= METHOD PATH` opens a stream,
+//! `tail! N` reads its next N lines, and `tail.` closes it. Values that differ between runs are written as `<time>`,
+//! `<span>` and `<request>`. Session IDs are `<s1>`, `<s2>`, in both responses and requests.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -37,7 +37,7 @@ struct Talk {
     sessions: Vec<String>,
     parked: BTreeMap<String, JoinHandle<Answer>>,
     streams: BTreeMap<String, Frames>,
-    /// Method and path of each stream.
+    /// The method and path of each stream.
     asked: BTreeMap<String, (String, String)>,
 }
 
@@ -204,7 +204,7 @@ impl Talk {
         self.hidden(&out)
     }
 
-    /// The text without what differs from run to run.
+    /// Replaces the values that differ between runs with placeholders.
     fn hidden(&mut self, text: &str) -> String {
         let mut text = text.to_owned();
         // Every parameter of the request: document.rs compares them with what is documented.

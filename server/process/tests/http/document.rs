@@ -1,4 +1,4 @@
-//! The OpenAPI document: reviewed, complete, and what the server really does.
+//! Tests that the OpenAPI document matches the committed copy, is complete, and describes what the server does.
 
 mod table;
 
@@ -16,16 +16,16 @@ use crate::server::start;
 
 static DOCUMENT: LazyLock<Value> = LazyLock::new(resolved);
 
-/// Codes of what is not there yet. A code that some operation answers does not belong here any more.
+/// Error codes of features that do not exist yet. Remove a code from this list once an operation returns it.
 const LATER: &[Code] = &[Code::NotAcceptable, Code::IdempotencyInFlight];
 
-/// The document as it stands in the repository.
+/// The OpenAPI document as committed in the repository.
 pub fn committed() -> Value {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../api/openapi.json");
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 
-/// The document with what parameters and responses refer to in its place.
+/// The document with the references of parameters and responses resolved.
 fn resolved() -> Value {
     fn resolve(value: &mut Value, components: &Value) {
         let to = value["$ref"].as_str().and_then(|to| to.strip_prefix("#/components/")).map(str::to_owned);
@@ -56,7 +56,7 @@ fn resolved() -> Value {
     document
 }
 
-/// Method in capitals, path, operation.
+/// Returns the upper-case method, the path and the description of each operation.
 pub fn operations() -> Vec<(String, &'static str, &'static Value)> {
     let mut all = Vec::new();
     for (path, methods) in DOCUMENT["paths"].as_object().unwrap() {
@@ -169,7 +169,7 @@ async fn is_what_is_routed() {
     running.server.stop().await;
 }
 
-/// A request that gives what an operation requires, and one parameter more.
+/// A request with everything that an operation requires, and one additional parameter.
 #[derive(Clone)]
 pub struct Example {
     pub target: String,
@@ -216,7 +216,7 @@ pub fn example(path: &str, operation: &Value, also: Option<&Value>, extra: &str,
     Example { target: format!("{target}?{}", query.join("&")), headers, body }
 }
 
-/// What a request is told if it is refused as a bad one. On a connection of its own: it may become a stream.
+/// Returns the error text if the request is rejected as invalid. Uses a new connection, as it may open a stream.
 async fn asked_alone(address: SocketAddr, method: &str, asked: &Example) -> String {
     let headers: Vec<_> = asked.headers.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
     let mut client = Client::connect(address).await;
@@ -298,7 +298,8 @@ async fn wrong_parameters(
             answers.push(asked_alone(address, method, &asked).await);
         }
         // A cursor is opaque: no example can be a good one.
-        let taken = |answer: &String| answer.is_empty() || answer.contains("not a cursor of this server");
+        let taken =
+            |answer: &String| answer.is_empty() || answer.contains("invalid cursor; pass the next_cursor");
         let refused = !answers.iter().any(taken);
         refused.then(|| format!("{method} {path}: {param}: {answers:#?}"))
     });
@@ -314,7 +315,7 @@ fn validator(schema: &Value) -> Validator {
     jsonschema::draft202012::new(&root).unwrap_or_else(|error| panic!("{error}: {schema}"))
 }
 
-/// The named schemas that one needs. With all of them, making validators takes most of the time of these tests.
+/// Returns the named schemas that a schema needs. Building validators with all of them would dominate the test time.
 fn referred_to(schema: &Value) -> HashMap<&str, &Value> {
     let (mut found, mut unread) = (HashMap::new(), vec![schema]);
     while let Some(part) = unread.pop() {
@@ -334,7 +335,7 @@ fn referred_to(schema: &Value) -> HashMap<&str, &Value> {
     found
 }
 
-/// The operation of a request, and its path in the document.
+/// Finds the operation that serves a request, and its path in the document.
 fn operation(method: &str, target: &str) -> Option<(&'static str, &'static Value)> {
     let path = target.split('?').next().unwrap();
     let fits = |known: &str| {
@@ -351,7 +352,7 @@ fn operation(method: &str, target: &str) -> Option<(&'static str, &'static Value
     Some((path, methods.get(method.to_lowercase())?))
 }
 
-/// Whether JSON is of the schema that the document has for this status and type.
+/// Checks JSON against the schema that the document gives for this status and content type.
 fn check_body(method: &str, path: &str, status: u16, kind: &str, body: &Value) {
     static VALIDATORS: LazyLock<Mutex<HashMap<String, Validator>>> = LazyLock::new(Mutex::default);
     let operation = &DOCUMENT["paths"][path][method.to_lowercase()];
@@ -365,7 +366,7 @@ fn check_body(method: &str, path: &str, status: u16, kind: &str, body: &Value) {
     assert!(errors.is_empty(), "{method} {path} {status}: {errors:#?}\n{body}\n{schema}");
 }
 
-/// An answer is one that the document has.
+/// Checks that the document describes this response.
 pub fn check(method: &str, target: &str, answer: &Answer) {
     let kind = answer.header("content-type").unwrap_or_default();
     let kind = if kind.starts_with("application/json") { "application/json" } else { kind };
@@ -393,7 +394,7 @@ pub fn check(method: &str, target: &str, answer: &Answer) {
     }
 }
 
-/// A line of a stream is a frame that the document has.
+/// Checks that a line of a stream is a frame that the document describes.
 pub fn check_frame(method: &str, target: &str, frame: &str) {
     let (path, _) = operation(method, target).expect("streams are documented");
     check_body(method, path, 200, "application/x-ndjson", &serde_json::from_str(frame).unwrap());

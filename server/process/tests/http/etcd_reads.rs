@@ -1,4 +1,4 @@
-//! Long reads of etcd, without a door, so that something can be done between any two slices.
+//! Tests of long etcd reads. They bypass the listener so that they can act between any two slices of a read.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -49,7 +49,7 @@ async fn filled() -> (Running, App) {
     (running, app)
 }
 
-/// Read, with one more key behind each slice, and perhaps no history. Answers how many came.
+/// Reads while adding a key after each slice, and optionally discards history. Returns how many were added.
 async fn disturbed<T>(app: &App, compacts: bool, read: impl Future<Output = T>) -> (T, u64) {
     let (mut read, end) = (pin!(read), Instant::now() + PATIENCE);
     let mut more = 0;

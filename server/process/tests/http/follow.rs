@@ -1,4 +1,4 @@
-//! Streams of changes as any protocol reads them, without HTTP.
+//! Tests of the change streams that all protocols share, without HTTP.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -26,7 +26,7 @@ fn anybody(app: &App) -> Caller {
     Caller::new(Principal("test".into()), Instant::now(), app.deadline())
 }
 
-/// Answers the revision.
+/// Returns the revision of the write.
 async fn put(client: &mut Client, key: &str) -> u64 {
     client.put(&format!("/v1/kv/{key}"), b"1").await.json()["revision"].as_u64().unwrap()
 }

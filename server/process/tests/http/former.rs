@@ -1,4 +1,4 @@
-//! What former builds of the Rust client and the command line rely on.
+//! Tests of behavior that previous versions of the Rust client and the CLI rely on.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Bytes that are no requests, or hardly: an answer or a closed connection, and a healthy server after it.
+//! Tests that malformed HTTP gets a response or a closed connection, and leaves the server healthy.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Callers that go away, or are overtaken, between two steps of a call: without HTTP, so that each step can be met.
+//! Tests of calls that are canceled or overtaken between two steps. They bypass HTTP so that they can reach each step.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -41,7 +41,7 @@ fn private() -> OpenSession {
     OpenSession::new(draw_session(Epoch::FIRST), Millis(TTL.as_millis()))
 }
 
-/// Poll it so many times, and rest until it would go on; its answer if that has come by then.
+/// Polls the future `count` times, waiting each time until it can make progress. Returns its output if it finished.
 async fn steps<T>(future: &mut Pin<Box<impl Future<Output = T> + ?Sized>>, mut count: usize) -> Option<T> {
     poll_fn(|context| {
         if count == 0 {
@@ -53,10 +53,10 @@ async fn steps<T>(future: &mut Pin<Box<impl Future<Output = T> + ?Sized>>, mut c
     .await
 }
 
-/// How many messages.
+/// A receive in progress, which returns the number of messages.
 type Answer = Pin<Box<dyn Future<Output = Result<usize, Fault>> + std::marker::Send>>;
 
-/// A receive that waits, bound to a session of its own.
+/// Starts a waiting receive that is bound to its own session.
 async fn waiting(app: &App, queue: &str, key: Option<&str>, acks: Vec<Receipt>) -> Answer {
     let open = private();
     let (private, attach) = (Some((open.id, TTL)), Attach::Private(open));

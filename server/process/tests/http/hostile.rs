@@ -1,8 +1,9 @@
-//! Every parameter and every JSON body of every endpoint, given wrongly: a problem that names it, and nothing changed.
+//! Sends invalid values for every parameter and JSON body of every endpoint. Each must get a problem that names the
+//! mistake, and change nothing.
 //!
-//! What is wrong is decided by the OpenAPI document: a value that does not fit the schema of its parameter. So a new
-//! parameter needs no test here. What a schema cannot say (state, parameters that exclude each other, bounds of
-//! durations), headers and the members of bodies are rows in `bad_input.rs` and `bad_recipe_input.rs`.
+//! The OpenAPI document decides which values are invalid, so a new parameter needs no test here. `bad_input.rs` and
+//! `bad_recipe_input.rs` cover headers, body fields, and what a schema cannot express: state, mutually exclusive
+//! parameters and the bounds of durations.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -17,7 +18,7 @@ use crate::server::start;
 
 const SESSION: &str = "7000000000000001";
 
-/// Values that do not fit a schema, as they stand in a URL: odd ones, and those just beyond its bounds.
+/// Returns URL-encoded values that violate a schema: malformed ones, and those just beyond its bounds.
 fn wrong_values(schema: &Value) -> Vec<String> {
     let odd = [
         "",
@@ -66,7 +67,7 @@ fn escaped(text: &str) -> String {
         .collect()
 }
 
-/// Whether a text is a value of the parameter. Schemas of parameters stand alone.
+/// Whether a text is a valid value of the parameter. Parameter schemas contain no references.
 fn fits(schema: &Value, validator: &Validator, text: &str) -> bool {
     let value = match schema["type"].as_str() {
         Some("integer" | "number") => match text.parse::<i64>() {
@@ -94,7 +95,7 @@ async fn asked(address: SocketAddr, method: &str, asked: &Example) -> Answer {
     }
 }
 
-/// Sends what must be refused, and says what was not.
+/// Sends requests that must be rejected, and reports those that were not.
 async fn refused(address: SocketAddr, method: &str, request: &Example, name: &str, wrong: &mut String) {
     let answer = asked(address, method, request).await;
     if answer.status == 400 && method == "HEAD" {
@@ -133,7 +134,7 @@ async fn every_parameter_given_wrongly_is_named_and_changes_nothing() {
     assert_eq!(before, after, "something was changed");
 }
 
-/// What was not refused as it should be, and how much was sent.
+/// Returns the requests that were not rejected correctly, and the number of requests sent.
 async fn wrong_parameters(
     address: SocketAddr,
     method: &str,

@@ -231,7 +231,7 @@ async fn an_invalid_authority_is_named_unless_the_request_is_grpc() {
             break String::from_utf8(payload).unwrap();
         }
     };
-    assert!(body.contains("not a host with an optional port"), "{body}");
+    assert!(body.contains("must be a host name or address with an optional port"), "{body}");
 }
 
 #[tokio::test]

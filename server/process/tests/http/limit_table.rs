@@ -1,5 +1,5 @@
-//! Each limit of `GET /v1/limits` at its value and one beyond it. The table stands beside the document's own list: a
-//! limit that is published without being shown here, or elsewhere by name, fails.
+//! Tests each limit of `GET /v1/limits` at its value and one beyond it. The table is compared with the published
+//! list, so a limit fails the test unless it is checked here or names the test that checks it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,21 +11,21 @@ use serde_json::Value;
 use crate::client::{Answer, Client, Frames, PATIENCE, request};
 use crate::server::{Running, start};
 
-/// How a limit is shown.
+/// How a limit is tested.
 enum Shown {
-    /// A request with so much of it: taken at the limit, refused with this code one beyond it.
+    /// An upper bound. The request is accepted at the limit, and rejected with this code one beyond it.
     Most(fn(u64) -> Ask, &'static str),
-    /// The same of a lower bound.
+    /// A lower bound, tested in the same way.
     Least(fn(u64) -> Ask, &'static str),
-    /// A story of its own.
+    /// A dedicated scenario.
     Story(for<'a> fn(&'a Running, &'a mut Client, u64) -> BoxFuture<'a, ()>),
-    /// By a test elsewhere, where it takes hours or ten thousands of sessions: a file, and what stands in it.
+    /// Another test, because this one would need hours or tens of thousands of sessions: a file, and text in it.
     Elsewhere(&'static str, &'static str),
 }
 
 use Shown::{Elsewhere, Least, Most, Story};
 
-/// One request.
+/// A request that probes a limit.
 struct Ask {
     method: &'static str,
     path: String,
@@ -49,7 +49,7 @@ fn text(n: u64) -> String {
     "x".repeat(usize::try_from(n).unwrap())
 }
 
-/// `n` items with commas between them.
+/// Returns `n` comma-separated items.
 fn list(n: u64, item: impl Fn(u64) -> String) -> String {
     (0..n).map(item).collect::<Vec<_>>().join(",")
 }
@@ -255,7 +255,7 @@ const ROWS: &[(&str, Shown)] = &[
     ("quota_bytes", Story(|_, _, _| Box::pin(a_full_store()))),
 ];
 
-/// Small where a test would have to open very many.
+/// Lowers the limits for which a test would otherwise have to open very many things.
 async fn running() -> Running {
     start(|config| {
         config.max_streams = 3;
@@ -317,13 +317,13 @@ async fn each_limit_is_taken_and_no_more() {
     }
 }
 
-/// What is refused as too large is told by the word of the list of limits.
+/// Checks that a `too_large` error names the limit as the published list does.
 fn names_the_limit(refusal: &Answer, name: &str) {
     let told = refusal.json();
     assert_eq!(told["limit"].as_str().map(|limit| format!("{limit}_max")).as_deref(), Some(name), "{told}");
 }
 
-/// A limit as a number; a duration in milliseconds.
+/// Returns a limit as a number. Durations are in milliseconds.
 fn number(name: &str, limit: &Value) -> u64 {
     match limit {
         Value::Number(number) => number.as_u64().unwrap(),
@@ -337,7 +337,7 @@ async fn sent(client: &mut Client, Ask { method, path, headers, body }: &Ask) ->
     client.call(method, path, &headers, body).await
 }
 
-/// Many requests on one connection, each behind the other; their answers in turn.
+/// Pipelines many requests on one connection and returns their responses in order.
 async fn all(client: &mut Client, asks: impl Iterator<Item = Ask>) -> Vec<Answer> {
     let mut count = 0;
     for Ask { method, path, body, .. } in asks {
@@ -471,7 +471,7 @@ async fn streams(running: &Running, most: u64) {
     assert_eq!((more.head.status, more.head.header("retry-after")), (429, Some("1")));
 }
 
-/// To the byte, on a node of its own.
+/// Tests the limit to the byte, on a separate node.
 async fn a_full_store() {
     let quota = 20_000;
     let running = start(|config| config.quota.0 = quota).await;

@@ -1,4 +1,4 @@
-//! Every limit at its value and one beyond.
+//! Tests limits at their value and one beyond it.
 
 use crate::client::{Client, Frames, request};
 use crate::server::start;

@@ -1,11 +1,11 @@
-//! Lists: every page shows the revision of the first, whatever happens in between.
+//! Tests that every page of a list shows the revision of the first page, despite concurrent writes.
 
 use serde_json::{Value, json};
 
 use crate::client::{Client, Frames};
 use crate::server::start;
 
-/// All pages of a list; `between` happens after each.
+/// Reads all pages of a list, applying `between` after each page.
 async fn pages(client: &mut Client, path: &str, between: &mut dyn FnMut(u64) -> Vec<Change>) -> Vec<Value> {
     let (mut cursor, mut pages) = (String::new(), Vec::<Value>::new());
     loop {
@@ -33,7 +33,7 @@ fn items(pages: &[Value]) -> Vec<Value> {
     pages.iter().flat_map(|page| page["items"].as_array().unwrap().clone()).collect()
 }
 
-/// Without how long sessions are good for, which is always of the present.
+/// Removes the remaining validity of sessions, which is always current and not that of the page's revision.
 fn timeless(mut items: Vec<Value>) -> Vec<Value> {
     for item in &mut items {
         item.as_object_mut().unwrap().remove("valid_for");

@@ -1,8 +1,8 @@
-//! Looks beside many things of their kind: none holds the state for longer than a bounded number of rows takes.
+//! Tests that no read holds the state for more than a bounded number of rows, however many objects exist.
 //!
-//! While somebody looks at the state nothing is applied, renewals of locks included. So each `GET` there is works on at
-//! most [`ROWS`] rows at a time, however many there are. `LOOKS=100000` asks the same beside so many things and 64 MB of
-//! backlog, and says how much longer puts take while somebody looks and looks again (with `--nocapture`).
+//! No entry is applied while a read holds the state, not even a lock renewal. Every `GET` must therefore process at
+//! most [`ROWS`] rows at a time. `LOOKS=100000` runs the same test with that many objects and a 64 MB backlog, and
+//! prints how much repeated reads slow down puts (with `--nocapture`).
 
 mod crowd;
 mod puts;
@@ -17,12 +17,12 @@ use crate::server::{Running, start};
 use crowd::Crowd;
 use puts::Puts;
 
-/// Rows that one look may go over before it lets go of the state: those of a session that has as many keys as it may.
+/// The rows that a read may scan before it releases the state: those of a session with the maximum number of keys.
 const ROWS: u64 = 2_100;
-/// Things of a kind, if nobody says otherwise.
+/// The default number of objects of each type.
 const MANY: u64 = 3_000;
 
-/// Each row of the table of endpoints, and what is asked of it. `{old}` is a revision of long ago.
+/// Each route and the requests made to it. `{old}` stands for an old revision.
 const LOOKS: &[(&str, &str, &[&str])] = &[
     (
         "keys",
@@ -261,7 +261,7 @@ async fn fill(crowd: &Crowd, family: &str) {
     }
 }
 
-/// All looks of a family.
+/// Runs all reads of one resource type.
 async fn beside(family: &str) {
     let asked = std::env::var("LOOKS").ok().and_then(|many| many.parse().ok());
     let many = asked.unwrap_or(MANY);
@@ -290,7 +290,7 @@ async fn beside(family: &str) {
     assert!(wrong.is_empty(), "looks that hold the state for too long, of {many}: {wrong:#?}");
 }
 
-/// One look, and what it cost.
+/// One read and its cost.
 async fn look(running: &Running, crowd: &Crowd, url: &str) -> Longest {
     let _ = crowd.node.longest_look();
     let status = ask(running.address, url).await;
@@ -298,7 +298,7 @@ async fn look(running: &Running, crowd: &Crowd, url: &str) -> Longest {
     crowd.node.longest_look()
 }
 
-/// Ask and read all of the answer: of a stream, up to where it waits for what happens next.
+/// Sends a request and reads the whole response. A stream is read until it waits for new changes.
 async fn ask(address: std::net::SocketAddr, url: &str) -> u16 {
     if url.contains("watch=true") || url.starts_with("/v1/events") {
         let mut frames = Frames::open(address, "GET", url, &[]).await;

@@ -1,4 +1,4 @@
-//! The edge against a node of its own, over real sockets.
+//! Tests of the client-facing APIs against an in-process node, over real sockets.
 
 mod access;
 mod alerting;

@@ -1,4 +1,4 @@
-//! Names that look alike.
+//! Tests of names that look alike but have different bytes.
 
 use coracle_recipes::{Condition, counter};
 use coracle_store::{Action, Command, Principal};

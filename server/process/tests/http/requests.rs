@@ -1,4 +1,4 @@
-//! Requests as people and their tools send them: empty, wrapped, saved by any program, or wrong.
+//! Tests of requests as people and tools send them: empty, wrapped, saved by various programs, or mistaken.
 
 use serde_json::json;
 
@@ -59,14 +59,14 @@ async fn a_wrong_value_is_answered_with_what_belongs_there() {
     for (body, said) in [
         (
             json!({"barrier":{"finalizer":"x"}}),
-            r#"finalizer: an object is expected, such as {"value":"reduce"}"#,
+            r#"finalizer: expected an object, such as {"value":"reduce"}"#,
         ),
-        (json!({"barrier":{"contains":[1]}}), "contains: a string or a list of strings is expected"),
-        (json!({"kind":5}), r#"kind: one of "fifo", "priority", "barrier" is expected"#),
-        (json!({"retry":true}), "retry: an object is expected; its fields are"),
-        (json!({"max_length":"3"}), "max_length: a whole number from 0 is expected"),
+        (json!({"barrier":{"contains":[1]}}), "contains: expected a string or a list of strings"),
+        (json!({"kind":5}), r#"kind: expected one of "fifo", "priority", "barrier""#),
+        (json!({"retry":true}), "retry: expected an object with fields from:"),
+        (json!({"max_length":"3"}), "max_length: expected a non-negative integer"),
         (json!({"visibility":[]}), r#"such as "30s""#),
-        (json!({"paused":long}), "paused: true or false is expected"),
+        (json!({"paused":long}), "paused: expected true or false"),
         (json!({"visibility":long}), "visibility: "),
         (json!({&long:1}), "max_length"),
     ] {

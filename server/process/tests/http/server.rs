@@ -1,4 +1,4 @@
-//! A server of one node in this process, on ports of its own.
+//! Runs a single-node server in the test process, on its own ports.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub struct Running {
     _data: TempDir,
 }
 
-/// Start a cluster of one, with settings for tests.
+/// Starts a single-node cluster with settings for tests.
 pub async fn start(change: impl FnOnce(&mut Config)) -> Running {
     let data = tempfile::tempdir().unwrap();
     let mut config = Config::default();
@@ -51,14 +51,14 @@ impl Running {
         opened["id"].as_str().unwrap().to_owned()
     }
 
-    /// Requests that wait.
+    /// Returns the number of waiting requests.
     pub async fn parked(&self) -> u64 {
         let metrics = Client::connect(self.address).await.get("/metrics").await.text();
         let line = metrics.lines().find(|line| line.starts_with("coracle_parked_requests ")).unwrap();
         line.rsplit(' ').next().unwrap().parse().unwrap()
     }
 
-    /// Until so many wait.
+    /// Waits until `count` requests are waiting.
     pub async fn until_parked(&self, count: u64) {
         let end = Instant::now() + PATIENCE;
         while self.parked().await < count {

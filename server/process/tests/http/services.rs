@@ -1,4 +1,4 @@
-//! What the server adds to a registration and a drain that leave it out, and what it keeps between picks.
+//! Tests of the defaults for registrations and drains, and of the pool that the server caches between picks.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ async fn an_instance_without_an_id_gets_one_and_is_drained_for_half_a_minute() {
     assert!((30_000..90_000).contains(&left), "{left} ms");
 }
 
-/// Only the first pick after a change is told of it, and that one may be dropped while it brings the pool up to date.
+/// Only the first pick after a change is notified of it, and that pick may be canceled while it updates the pool.
 #[tokio::test]
 async fn a_pick_that_is_given_up_leaves_no_old_pool_to_the_next() {
     let running = start(|_| {}).await;

@@ -1,4 +1,4 @@
-//! Starts that fail with a clear word, and a restart that finds everything.
+//! Tests that failed starts report a clear error, and that a restart preserves all data.
 
 use coracle_server::config::Founder;
 use coracle_server::{Config, Server};
@@ -127,7 +127,7 @@ async fn a_file_that_cannot_be_read_is_named_with_the_reason() {
     }
 }
 
-/// Fields that are set here pass no reading, so they are what earlier versions made of the same texts.
+/// The fields set here bypass parsing, so they hold what earlier versions parsed from the same text.
 #[tokio::test]
 async fn a_directory_opens_with_the_slips_that_it_was_made_with() {
     for (name, list) in [("n1", "n1=127.0.0.1:0,n2=[::1]:0"), ("n1", "n1=a:1;n2=b:1"), ("\"n1\"\r", "")] {
@@ -148,7 +148,7 @@ async fn a_directory_opens_with_the_slips_that_it_was_made_with() {
                 slips.into_iter().chain([("listen", "0"), ("peer_listen", "0"), ("segment_bytes", "1m")]);
             let config =
                 Config::load(flags.map(|(name, text)| (name.into(), text.into())), [], None).unwrap();
-            assert!(config.warnings()[0].contains("to the letter"));
+            assert!(config.warnings()[0].contains("is used literally"));
             let again = Server::start(config).await.unwrap();
             assert_eq!(again.node().status().cluster, cluster, "{list}");
             again.stop().await;

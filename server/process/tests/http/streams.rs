@@ -1,4 +1,4 @@
-//! Streams over time: heartbeats, slow readers, shutdown.
+//! Tests of long-lived streams: heartbeats, slow readers and shutdown.
 
 use std::time::{Duration, Instant};
 
@@ -133,7 +133,7 @@ async fn a_watch_from_a_future_revision_skips_the_changes_up_to_it() {
     assert_eq!(revisions, [now + 3, now + 4]);
 }
 
-/// What nobody takes is dropped when there is too much of it, and made again for whoever reads on.
+/// Unread frames are dropped when they use too much memory, and rebuilt when the client resumes reading.
 #[tokio::test]
 async fn a_frame_that_had_to_go_is_made_again() {
     let running = start(|config| config.max_unsent = Some("2MiB".parse().unwrap())).await;
@@ -167,7 +167,7 @@ async fn a_frame_that_had_to_go_is_made_again() {
     assert_eq!(streams[0].news().await["events"][0]["value"], "small");
 }
 
-/// The rest of a frame that is gone, and out of history, cannot be made again: the stream breaks off, and resumes.
+/// A partly sent frame that was dropped and compacted cannot be rebuilt. The stream aborts, and the client resumes.
 #[tokio::test]
 async fn a_frame_out_of_history_breaks_off() {
     let running = start(|config| config.max_unsent = Some("1KiB".parse().unwrap())).await;
@@ -187,7 +187,7 @@ async fn a_frame_out_of_history_breaks_off() {
     assert_eq!(streams[1].news().await["type"], "change", "the newest stays whole");
 }
 
-/// Answers are made once: one that had to go breaks off, and a request alone is always taken.
+/// A response cannot be rebuilt, so dropping it aborts it. A single request is always accepted.
 #[tokio::test]
 async fn large_answers_that_nobody_reads_are_bounded() {
     let running = start(|config| config.max_unsent = Some("1KiB".parse().unwrap())).await;

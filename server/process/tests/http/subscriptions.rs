@@ -1,9 +1,9 @@
-//! Durable subscriptions: how far they are behind, and who gets something when their mode changes.
+//! Tests of durable subscriptions: their lag, and deliveries when their mode changes.
 
 use crate::client::{Client, Frames};
 use crate::server::start;
 
-/// However many are listed, each is as far behind as if it were asked for alone; also on the pages of the past.
+/// A list reports the same lag for each subscription as a single read, also on pages of past revisions.
 #[tokio::test]
 async fn a_list_says_how_far_each_is_behind() {
     let running = start(|_| {}).await;
@@ -32,7 +32,7 @@ async fn a_list_says_how_far_each_is_behind() {
     assert!(client.get("/v1/topics/t/subscriptions/s2").await.json()["last_read"].is_string());
 }
 
-/// One worker was not enough: those who waited behind it are served from then on.
+/// When a subscription becomes shared, the receivers that waited behind the first one are served.
 #[tokio::test]
 async fn a_subscription_that_is_shared_serves_who_waits() {
     let running = start(|_| {}).await;
@@ -55,7 +55,7 @@ async fn a_subscription_that_is_shared_serves_who_waits() {
     assert_eq!(delivered["items"][0]["value"], "hello");
 }
 
-/// A worker that stops in good order has not failed on what it had not begun.
+/// A clean shutdown of a worker does not count as a failed delivery of the messages that it had not started.
 #[tokio::test]
 async fn a_stream_that_is_closed_gives_back_uncounted() {
     let running = start(|_| {}).await;

@@ -1,4 +1,4 @@
-//! Certificates on the client port, and HTTP/2 with and without them.
+//! Tests of certificates on the client port, and of HTTP/2 with and without TLS.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -19,7 +19,7 @@ use tokio_rustls::client::TlsStream;
 use crate::client::request;
 use crate::server::{Running, start};
 
-/// An authority that signs for servers and clients.
+/// A CA that signs server and client certificates.
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -29,12 +29,12 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// Certificate and key in PEM.
+    /// Returns a certificate and its key in PEM.
     fn sign(&self, name: &str) -> (String, String) {
         self.sign_until(name, 4000)
     }
 
-    /// The same for a certificate that expires at the beginning of `year`.
+    /// Returns a certificate that expires at the beginning of `year`, and its key in PEM.
     fn sign_until(&self, name: &str, year: i32) -> (String, String) {
         let mut params =
             CertificateParams::new(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
@@ -95,7 +95,8 @@ async fn connect(address: SocketAddr, connector: &TlsConnector) -> std::io::Resu
     connector.connect(ServerName::try_from("localhost").unwrap(), tcp).await
 }
 
-/// A node that asks for certificates, and two plain ports that lead to it: one shows none, the other that of the user `ann`.
+/// Starts a node that requests client certificates, and two plaintext proxies to it. One proxy presents no
+/// certificate, and the other presents that of the user `ann`.
 pub async fn behind_proxies(directory: &Path) -> (Running, [SocketAddr; 2]) {
     let authority = Authority::new();
     let running = secure_with(&authority, directory, ClientAuth::Optional, true).await;
@@ -116,7 +117,7 @@ pub async fn behind_proxies(directory: &Path) -> (Running, [SocketAddr; 2]) {
     (running, [nobody, proxy(authority.connector(Some((&certificate, &key)), &[])).await])
 }
 
-/// One request over HTTP/1.1: the whole answer as text, empty if the server would not talk.
+/// Sends one HTTP/1.1 request. Returns the whole response as text, which is empty if the server rejected the client.
 async fn ask(address: SocketAddr, connector: &TlsConnector, method: &str, path: &str, body: &[u8]) -> String {
     let Ok(mut stream) = connect(address, connector).await else { return String::new() };
     let mut answer = Vec::new();

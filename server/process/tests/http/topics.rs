@@ -1,4 +1,4 @@
-//! Topics: limits at the limit and one beyond, bad input, slow readers, receivers that go away.
+//! Tests of topics: limits, invalid input, slow readers, and receivers that disconnect.
 
 use crate::client::{Client, Frames};
 use crate::server::start;
@@ -121,7 +121,7 @@ async fn bad_input_changes_nothing() {
     assert_eq!(client.post(&format!("{s}/ack?receipt={receipt}"), b"").await.status, 200);
 }
 
-/// What retention takes from a reader that does not read is told, and nothing is held for it.
+/// A stalled reader is told which messages retention deleted, and no messages are retained for it.
 #[tokio::test]
 async fn a_slow_reader_is_told_what_it_missed() {
     let running = start(|_| {}).await;
@@ -159,7 +159,7 @@ async fn a_slow_reader_is_told_what_it_missed() {
     assert_eq!(seen + missed, last, "each message is read or told to be missed");
 }
 
-/// A receiver that waits and goes away takes nothing with it.
+/// A waiting receiver that disconnects consumes no message.
 #[tokio::test]
 async fn who_goes_away_takes_nothing_along() {
     let running = start(|_| {}).await;

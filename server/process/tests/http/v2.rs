@@ -1,4 +1,4 @@
-//! etcd's v2 API on one node: as etcd answers it, as its clients send it, and where it does more.
+//! Tests of etcd's v2 API on one node: etcd's responses, the requests that its clients send, and extensions.
 
 mod recorded;
 
@@ -30,7 +30,7 @@ async fn until_waiting(client: &mut Client, count: u64) {
     tokio::time::timeout(PATIENCE, there).await.unwrap_or_else(|_| panic!("{count} shall wait"));
 }
 
-/// Set so many keys in a directory, by several connections.
+/// Sets the given number of keys in a directory, over several connections.
 async fn fill(running: &Running, directory: &str, count: usize) {
     let some = |first| async move {
         let mut client = Client::connect(running.address).await;

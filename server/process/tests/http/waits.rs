@@ -1,4 +1,4 @@
-//! Waits that end without an answer, and holds that end with their connection.
+//! Tests of waits that end without a response, and of holds that end with their connection.
 
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use coracle_store::{Attach, Epoch, Principal, SessionId};
 use crate::client::{Client, Frames, PATIENCE, request};
 use crate::server::start;
 
-/// Ask until the answer is as wanted.
+/// Repeats a request until the response is as expected.
 async fn until(client: &mut Client, path: &str, wanted: impl Fn(&serde_json::Value) -> bool) -> Duration {
     let began = Instant::now();
     loop {
@@ -157,7 +157,7 @@ async fn a_revision_that_does_not_come_is_told_as_such() {
     assert_eq!(client.get("/v1/kv/a?min_revision=1").await.status, 200);
 }
 
-/// The releases of a queue that was deleted with a great deal in it, and made again, lie elsewhere.
+/// When a large queue is deleted and recreated, its releases are stored in a different place.
 #[tokio::test]
 async fn who_waits_for_a_release_hears_that_of_a_queue_made_again() {
     let running = start(|_| {}).await;
@@ -180,7 +180,7 @@ async fn who_waits_for_a_release_hears_that_of_a_queue_made_again() {
     assert_eq!(got["items"][0]["value"], "new", "{got}");
 }
 
-/// Its retry would stand in line again; until then nothing is kept for it.
+/// A retry would rejoin the wait queue. Until then, no message is reserved for the receiver.
 #[tokio::test]
 async fn a_receiver_with_a_key_that_goes_away_holds_no_message_up() {
     let running = start(|_| {}).await;
@@ -197,7 +197,7 @@ async fn a_receiver_with_a_key_that_goes_away_holds_no_message_up() {
     assert_eq!(got["items"][0]["value"], "now", "{got}");
 }
 
-/// A pool counts the instances that a filter admits. It may hear of a new one a moment after those who wait.
+/// A pool counts the instances that match a filter. It may learn of a new one slightly later than the waiters do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn whoever_waits_for_instances_is_answered_when_they_are_there() {
     let running = start(|_| {}).await;
@@ -220,7 +220,7 @@ async fn whoever_waits_for_instances_is_answered_when_they_are_there() {
     }
 }
 
-/// A retry is first answered its old place, and then looks at what the session has by now.
+/// A retry first gets its earlier position replayed, and then reads what the session holds now.
 #[tokio::test]
 async fn a_retry_is_not_told_of_what_its_session_has_on_other_terms() {
     let running = start(|_| {}).await;
@@ -244,7 +244,8 @@ async fn a_retry_is_not_told_of_what_its_session_has_on_other_terms() {
     }
 }
 
-/// It joined the place of a claim on two locks, so that claim could not leave, and the session got both for nobody.
+/// Regression test: the retry joined the position of a claim on two locks. That claim could then not leave the wait
+/// queue, and the session acquired both locks although no client wanted them.
 #[tokio::test]
 async fn a_retry_for_one_lock_does_not_keep_its_session_in_line_for_several() {
     let running = start(|_| {}).await;
@@ -268,7 +269,7 @@ async fn a_retry_for_one_lock_does_not_keep_its_session_in_line_for_several() {
     }
 }
 
-/// A wait for the lock `door` that goes on only when it is polled.
+/// Starts a wait for the lock `door` that advances only when it is polled.
 async fn at_the_door(
     app: &App,
     patience: Patience,
@@ -283,7 +284,7 @@ async fn at_the_door(
     answer
 }
 
-/// The other claim's release would end the hold under it.
+/// Otherwise the other claim's release would end the hold unexpectedly.
 #[tokio::test]
 async fn who_has_left_the_line_is_not_told_the_grant_of_another_claim() {
     let running = start(|_| {}).await;
@@ -307,7 +308,7 @@ async fn who_has_left_the_line_is_not_told_the_grant_of_another_claim() {
     assert_eq!(answer.await.err().map(|fault| fault.code), Some(Code::LockHeld));
 }
 
-/// A node that stops takes its waiters out of their lines. One that has been granted by then is told so.
+/// A stopping node removes its waiters from their wait queues. A waiter that was already granted gets its grant.
 #[tokio::test]
 async fn a_grant_that_is_told_while_the_node_stops_is_not_taken_back() {
     let running = start(|_| {}).await;
@@ -327,7 +328,7 @@ async fn a_grant_that_is_told_while_the_node_stops_is_not_taken_back() {
     assert_eq!(client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json()["code"], "lock_held");
 }
 
-/// The others do not wait for who is out, so it must not believe that it is inside.
+/// The other parties do not wait for one that has left, so it must not believe that it is inside.
 #[tokio::test]
 async fn a_retry_of_one_that_is_out_of_a_double_barrier_comes_anew() {
     let running = start(|_| {}).await;
@@ -343,7 +344,7 @@ async fn a_retry_of_one_that_is_out_of_a_double_barrier_comes_anew() {
     assert_eq!(post(&call).await.status, 202);
 }
 
-/// Who is told that its session has expired gives up all else that it holds.
+/// A client that is told that its session has expired gives up everything else that it holds.
 #[tokio::test]
 async fn a_lost_place_is_not_told_as_the_end_of_its_session() {
     let running = start(|config| config.max_waiters = 1).await;

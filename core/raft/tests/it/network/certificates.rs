@@ -70,7 +70,7 @@ async fn its_time_host_and_purpose_still_count() {
             "before 3000",
             Some("not valid yet"),
         ),
-        (self_signed(&ca, "c", for_mail), "another use", Some("clientauth")),
+        (self_signed(&ca, "c", for_mail), "not valid for this purpose", Some("clientauth")),
         (self_signed(&ca, "d", elsewhere), "names 127.0.0.2", None),
         (self_signed(&ca, "e", nameless), "names no host", None),
     ] {
@@ -83,7 +83,7 @@ async fn its_time_host_and_purpose_still_count() {
     }
     let alike = PeerTls { ca: good.ca.clone(), ..self_signed(&ca, "alike", |_| {}) };
     assert_unreachable(&attempt(Some(&good), Some(&alike)).await, "not trusted");
-    assert_unreachable(&attempt(Some(&alike), Some(&good)).await, "refuses our certificate");
+    assert_unreachable(&attempt(Some(&alike), Some(&good)).await, "rejects our certificate");
 }
 
 #[tokio::test]
@@ -174,7 +174,7 @@ fn what_a_file_holds_instead_is_named() {
         (&tls.key, key.replace(" PRIVATE", " ENCRYPTED PRIVATE"), "encrypted"),
         (&tls.key, key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1), "encrypted"),
         (&tls.certificate, certificate.replace("ATE-", "ATE REQUEST-"), "request"),
-        (&tls.certificate, certificate[..200].to_owned() + "\n" + &certificate, "cut short"),
+        (&tls.certificate, certificate[..200].to_owned() + "\n" + &certificate, "truncated"),
         (&tls.certificate, format!("# {certificate}"), "neither PEM nor DER"),
     ] {
         fs::write(file, content).unwrap();

@@ -90,7 +90,7 @@ fn only_whole_lists_of_trusted_authorities_are_taken() {
     let pem = list(&[7], &ours).pem().unwrap();
     for (text, why) in [
         (list(&[], &alike).pem().unwrap(), "none of the trusted authorities"),
-        (pem.clone() + &pem[..100], "cut short"),
+        (pem.clone() + &pem[..100], "truncated"),
         (ours.pem(), "holds CERTIFICATE"),
         (String::new(), "is empty"),
     ] {

@@ -215,8 +215,8 @@ fn weak_secrets_are_refused_and_not_repeated() {
         ("abcdefghijklmnopqrstuvwxyz0123456789".to_owned(), "can be guessed"),
         ("correct-horse-battery-staple-and-more".to_owned(), "can be guessed"),
         ("My-Very-Long-Password-For-Prod-2026".to_owned(), "can be guessed"),
-        (format!("{good} # ours"), "has spaces"),
-        ("# nothing yet\n".to_owned(), "holds none"),
+        (format!("{good} # ours"), "contains spaces"),
+        ("# nothing yet\n".to_owned(), "holds no secret"),
     ] {
         let said = Secret::read(file(&text).path()).err().expect(&text).to_string();
         assert!(said.contains(why) && said.contains("`coracle cert secret FILE`"), "{said}");

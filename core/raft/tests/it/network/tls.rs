@@ -233,7 +233,11 @@ fn unusable_files_are_named() {
     said(&PeerTls { certificate: empty.clone(), ..one.clone() }, &empty, "is empty");
     said(&PeerTls { key: one.certificate.clone(), ..one.clone() }, &one.certificate, "holds CERTIFICATE");
     said(&PeerTls { ca: empty.clone(), ..one.clone() }, &empty, "is empty");
-    said(&PeerTls { key: two.key.clone(), ..one.clone() }, &one.certificate, "another key");
+    said(
+        &PeerTls { key: two.key.clone(), ..one.clone() },
+        &one.certificate,
+        "does not match the private key",
+    );
     let edge = EdgeTls {
         certificate: one.certificate.clone(),
         key: one.key.clone(),

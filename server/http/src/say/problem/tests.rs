@@ -39,40 +39,49 @@ fn what_the_log_refuses() {
         Refusal::Program(minicbor::to_vec(bytes).unwrap().into())
     };
     let table = [
-        (Refusal::Malformed, "500 internal same_request unknown [] the log does not know this command"),
+        (
+            Refusal::Malformed,
+            "500 internal same_request unknown [] the state machine does not recognize this command",
+        ),
         (
             Refusal::RevisionMismatch(key(), Revision(41)),
-            r"412 revision_mismatch after_reread none [current_revision,key] the key has another revision key=a\xff current_revision=41",
+            r"412 revision_mismatch after_reread none [current_revision,key] precondition failed: the key is at a different revision key=a\xff current_revision=41",
         ),
         (
             Refusal::SessionExpired(SessionId(7)),
-            "410 session_expired never none [session] the session has ended or never was session=0000000000000007",
+            "410 session_expired never none [session] the session has ended or never existed; open a new one session=0000000000000007",
         ),
         (
             Refusal::SessionExists(SessionId(7)),
-            "500 internal same_request unknown [session] the drawn session id is taken session=0000000000000007",
+            "500 internal same_request unknown [session] the generated session ID is already in use; retry session=0000000000000007",
         ),
         (
             Refusal::DuplicateKey(key()),
             r"400 duplicate_key never none [key] the transaction changes a key twice key=a\xff",
         ),
-        (Refusal::TooManyOperations(128), "400 too_many_ops never none [max] too many operations max=128"),
+        (
+            Refusal::TooManyOperations(128),
+            "400 too_many_ops never none [max] the transaction has too many operations max=128",
+        ),
         (
             Refusal::OutOfBounds("value".into(), 1, 2),
-            "413 too_large never none [actual,limit,max] over a limit limit=value max=1 actual=2",
+            "413 too_large never none [actual,limit,max] the request exceeds a limit limit=value max=1 actual=2",
         ),
         (
             Refusal::QuotaExceeded(9, 8),
-            "507 quota_exceeded after_change none [quota,used] the storage quota is used up used=9 quota=8",
+            "507 quota_exceeded after_change none [quota,used] the storage quota is exhausted; delete data, or raise it with `coracle cluster set --quota` used=9 quota=8",
         ),
         (
             Refusal::IdempotencyKeyReused,
-            "422 idempotency_key_reused never none [] this Idempotency-Key was used for another request",
+            "422 idempotency_key_reused never none [] this Idempotency-Key was already used for a different request; use a new key",
         ),
-        (Refusal::GuardFailed(1), "412 fence_stale never none [position] a guard does not hold position=1"),
+        (
+            Refusal::GuardFailed(1),
+            "412 fence_stale never none [position] precondition failed: a guard does not hold position=1",
+        ),
         (
             Refusal::TooManyHolds(SessionId(7), 1000),
-            "413 too_large never none [limit,max,session] the session holds as much as a session may session=0000000000000007 max=1000",
+            "413 too_large never none [limit,max,session] the session has reached its limit of holds; release some, or use another session session=0000000000000007 max=1000",
         ),
         (
             program(lock::Refusal::Held(vec![hold("ci-7")], 2)),
@@ -84,35 +93,35 @@ fn what_the_log_refuses() {
         ),
         (
             program(lock::Refusal::NotHolder),
-            "409 not_holder after_reread none [] the session (with that token) does not hold the lock",
+            "409 not_holder after_reread none [] the session does not hold the lock, or the fencing token does not match",
         ),
         (
             program(lock::Refusal::FenceStale(Some(Revision(9)))),
-            "412 fence_stale never none [current_token] the token is not of a current hold current_token=9",
+            "412 fence_stale never none [current_token] the fencing token does not belong to a current hold current_token=9",
         ),
         (
             program(lock::Refusal::ModeMismatch(Mode::Shared)),
-            "409 would_deadlock after_change none [mode] the session has a claim on the lock in another mode mode=shared",
+            "409 would_deadlock after_change none [mode] the session already holds or waits for the lock in a different mode mode=shared",
         ),
         (
             program(lock::Refusal::Closed(Timestamp(5_000), 3)),
-            "409 lock_held after_change none [blockers,closed_until,waiting] the lock is closed by min_hold or lock_delay: wait, or open it with `coracle lock break` or a DELETE of the lock closed_until=1970-01-01T00:00:05Z waiting=3",
+            "409 lock_held after_change none [blockers,closed_until,waiting] the lock is closed by min_hold or lock_delay: wait, or reopen it with `coracle lock break` or a DELETE request for the lock closed_until=1970-01-01T00:00:05Z waiting=3",
         ),
         (
             program(lock::Refusal::OtherClaim("a".into())),
-            "409 would_deadlock after_change none [lock] the session has another claim on the lock lock=a",
+            "409 would_deadlock after_change none [lock] the session already has a different claim on the lock lock=a",
         ),
         (
             program(lock::Refusal::TooManyWaiters(10)),
-            "429 too_many_waiters same_request none [max] the line is as long as a line may be max=10",
+            "429 too_many_waiters same_request none [max] the wait queue is full; retry later max=10",
         ),
         (
             program(lock::Refusal::NotFound),
-            "404 lock_not_found after_change none [] nobody holds or waits for the lock",
+            "404 lock_not_found after_change none [] the lock has no holder and no waiter",
         ),
         (
             Refusal::Program(vec![0xff].into()),
-            "500 internal same_request unknown [] the log answered a refusal this version does not know",
+            "500 internal same_request unknown [] the state machine returned a rejection that this version does not recognize",
         ),
     ];
     for (refusal, expect) in table {
@@ -127,15 +136,15 @@ fn what_cannot_be_known_or_done_at_once() {
     let table = [
         (
             Refusal::IdempotencyKeyExpired(Timestamp(5_000), Timestamp(6_000)),
-            "410 idempotency_key_expired after_reread unknown [forgotten_until,made] whether its change was made is not known any more made=1970-01-01T00:00:05Z forgotten_until=1970-01-01T00:00:06Z",
+            "410 idempotency_key_expired after_reread unknown [forgotten_until,made] the Idempotency-Key is too old to tell whether its request was applied; check the state before you retry with a new key made=1970-01-01T00:00:05Z forgotten_until=1970-01-01T00:00:06Z",
         ),
         (
             Refusal::ReplyForgotten(Revision(9)),
-            "410 reply_forgotten after_reread unknown [done_revision] the first request with this Idempotency-Key was done done_revision=9",
+            "410 reply_forgotten after_reread unknown [done_revision] the first request with this Idempotency-Key was applied, but its response is no longer stored done_revision=9",
         ),
         (
             Refusal::TooManyKeys(7),
-            "413 too_large never none [limit,max] one transaction deletes so many keys at most max=7: DELETE /v1/kv?prefix= takes any number",
+            "413 too_large never none [limit,max] the transaction deletes too many keys; use DELETE /v1/kv?prefix=, which has no limit max=7",
         ),
     ];
     for (refusal, expect) in table {
@@ -167,35 +176,35 @@ fn members_and_history() {
         (MemberError::Unknown(9).into(), "404 member_not_found after_change none [id] no such member id=9"),
         (
             MemberError::Exists(9).into(),
-            "409 already_exists after_reread none [id] member 9 has this name or peer address: choose another one, or `coracle cluster replace 9` if that member is gone for good",
+            "409 already_exists after_reread none [id] member 9 already has this name or peer address; choose another, or run `coracle cluster replace 9` if that member is permanently lost",
         ),
         (
             MemberError::WouldLoseQuorum.into(),
-            "409 would_lose_quorum after_change none [] the voters that answer would no longer be a majority",
+            "409 would_lose_quorum after_change none [] after this change, the reachable voters would not be a majority; restore the unreachable members first",
         ),
         (
             MemberError::NotCaughtUp { matched: 1, last: 2 }.into(),
-            "409 not_caught_up after_change none [last,matched] the learner lags matched=1 last=2",
+            "409 not_caught_up after_change none [last,matched] the learner has not caught up with the leader; retry later matched=1 last=2",
         ),
         (
             MemberError::Busy.into(),
-            "503 overloaded same_request none [] another change of members is under way: ask again",
+            "503 overloaded same_request none [] another membership change is in progress; retry later",
         ),
         (
             MemberError::Silent(9).into(),
-            "409 not_caught_up after_change none [id] the member does not answer: start it first id=9",
+            "409 not_caught_up after_change none [id] the member is unreachable; start it first id=9",
         ),
         (
             MemberError::NoVoter(9).into(),
-            "409 not_caught_up after_change none [id] the member does not vote: promote it first id=9",
+            "409 not_caught_up after_change none [id] the member is not a voter; promote it first id=9",
         ),
         (
             HistoryError::Compacted(Revision(5)).into(),
-            "410 compacted after_reread none [compact_revision] the history is compacted compact_revision=5",
+            "410 compacted after_reread none [compact_revision] the requested revision has been compacted; read the current state and continue from its revision compact_revision=5",
         ),
         (
             HistoryError::Future(Revision(5)).into(),
-            "400 invalid_argument never none [errors,newest] the revision has not happened yet newest=5 in=query name=revision",
+            "400 invalid_argument never none [errors,newest] the revision is in the future newest=5 in=query name=revision",
         ),
     ] {
         let refused: Refused = refused;

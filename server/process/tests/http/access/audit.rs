@@ -1,4 +1,4 @@
-//! The audit log.
+//! Tests of what the audit log records, and of the limits on its size.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::identity::basic;
 use super::{Who, closed_with, eventually};
 
-/// The lines of the file, once there are so many.
+/// Waits until the audit log has the given number of lines, and returns them.
 async fn lines(path: &Path, count: usize) -> Vec<Value> {
     let read = || std::fs::read_to_string(path).unwrap_or_default();
     eventually("the lines are written", async || read().matches('\n').count() >= count).await;

@@ -1,4 +1,4 @@
-//! Passwords, logins and tokens; and that somebody stays who can administer.
+//! Tests of passwords, logins and tokens, and of the rule that an administrator must remain.
 
 use base64::Engine as _;
 use serde_json::json;
@@ -179,7 +179,7 @@ async fn nothing_is_replaced_or_left_dangling_in_silence() {
     assert!(!format!("{page}{next}").contains("cor_"));
 }
 
-/// Each run of a provisioning script ended the user's logins, and its calls under way.
+/// Regression test: each run of a provisioning script ended the user's logins and requests in progress.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_password_set_again_ends_nothing() {
     let (_running, admin) = closed().await;

@@ -1,11 +1,11 @@
-//! What each principal may take.
+//! Tests of the resource limits that roles set for each principal.
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{Who, closed, eventually};
 
-/// Two tokens of one role with these limits.
+/// Creates two tokens that share a role with these limits.
 async fn limited(admin: &Who, limits: Value) -> [Who; 2] {
     admin
         .may("PUT /v1/auth/roles/r", &json!({ "allow": ["admin */a.*"], "limits": limits }).to_string())
@@ -136,7 +136,7 @@ async fn dead_letters_count_for_the_queue_that_they_died_in() {
     worker.gets("limit_reached", "POST /v1/queues/jobs/messages", &value).await;
 }
 
-/// They went into the log without any bound.
+/// Regression test: rejected deletes were appended to the log without any limit.
 #[tokio::test(flavor = "multi_thread")]
 async fn deletes_that_are_refused_are_counted_and_each_once() {
     let (_running, admin) = closed().await;

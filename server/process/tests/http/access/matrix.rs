@@ -1,6 +1,6 @@
-//! Every operation of the document × each kind of principal × a name inside a rule, outside, and straddling it.
+//! Tests every OpenAPI operation with each kind of principal, on names inside, outside and partly inside a rule.
 //!
-//! What is expected is said here by the ids of operations, and not taken from the server's table.
+//! The expected permissions are derived here from operation IDs, independently of the server's own table.
 
 use serde_json::{Value, json};
 
@@ -8,11 +8,11 @@ use super::{Who, closed};
 use crate::client::Answer;
 use crate::document::{example, operations};
 
-/// In names and values that nobody but the administrator may see.
+/// A marker in the names and values that only the administrator may see.
 const PLANTED: &str = "PLANTED";
 
 const PUBLIC: &str = "home docs.list docs.get livez readyz version openapi problems.get";
-/// They name nothing in their path or query, or have tests of their own.
+/// Operations that name no object in their path or query, or that have their own tests.
 const FOR_THE_KNOWN: &str = "auth.me auth.logout auth.status.get limits members.list members.get txn events locks.create \
     sessions.list sessions.create sessions.get sessions.delete sessions.renew sessions.hold \
     auth.rotate auth.own-tokens.list auth.own-tokens.put auth.own-tokens.delete";
@@ -22,7 +22,7 @@ const PURGE: &str = "barriers.delete barriers.delete_many counters.delete counte
     topics.subscriptions.delete";
 const CONFIGURE: &str = "barriers.put latches.put locks.put semaphores.put queues.put queues.open queues.close services.put \
     services.delete topics.put topics.subscriptions.seek";
-/// For these `write` is enough where it does not bring `read`.
+/// Operations for which `write` is enough where it does not imply `read`.
 const BLIND: &str =
     "kv.put kv.put_exact kv.append kv.append_exact kv.delete queues.messages.create topics.messages.create";
 
@@ -49,7 +49,7 @@ fn verbs(method: &str, path: &str, id: &str) -> Option<&'static [&'static str]> 
     })
 }
 
-/// Something of every family by this name, with this word wherever one fits.
+/// Creates an object of every resource type with this name, and puts the marker word in every field that takes one.
 async fn furnish(admin: &Who, name: &str, word: &str) {
     let session = admin.session(&format!("ttl=1h&name={word}")).await;
     for (line, body) in [
@@ -77,7 +77,7 @@ async fn furnish(admin: &Who, name: &str, word: &str) {
     }
 }
 
-/// The requests of an operation about a name: as it is, and as each kind of wait and stream that it can be.
+/// Returns the requests for an operation on a name: the plain one, and each wait and stream that it supports.
 fn requests(method: &str, path: &str, operation: &Value, name: &str) -> Vec<(String, String)> {
     let id = operation["operationId"].as_str().unwrap();
     let takes =
@@ -107,7 +107,7 @@ fn requests(method: &str, path: &str, operation: &Value, name: &str) -> Vec<(Str
     ways.collect()
 }
 
-/// The answer, or all that a stream has of the past.
+/// Returns the response or, for a stream, everything that it sends about past revisions.
 async fn ask(who: &Who, (line, body): &(String, String)) -> Answer {
     let mut client = who.send(line, &[], body).await;
     let mut answer = client.head().await.unwrap();
@@ -123,7 +123,7 @@ async fn ask(who: &Who, (line, body): &(String, String)) -> Answer {
     answer
 }
 
-/// An answer without what differs from call to call.
+/// Returns a response without the parts that differ between calls.
 fn gist(answer: &Answer) -> (u16, Value) {
     let mut body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     if let Some(members) = body.as_object_mut() {

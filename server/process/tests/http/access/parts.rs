@@ -1,4 +1,4 @@
-//! Calls with several parts: each needs its own right.
+//! Tests of requests with several parts, each of which needs its own permission.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -211,7 +211,7 @@ async fn who_only_sends_cannot_take_the_item_of_another_along() {
     sender.lacks("read queues/q", "POST /v1/queues/q/messages?id=north&ttl=5s", "v").await;
 }
 
-/// The version, `deleted` and `seq` told a blind writer what others had written.
+/// Regression test: the version, `deleted` and `seq` revealed the writes of others to a write-only client.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_blind_writer_is_told_the_same_whatever_was_there() {
     let (_running, admin) = closed().await;

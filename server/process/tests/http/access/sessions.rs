@@ -1,4 +1,4 @@
-//! Whose a session is.
+//! Tests of session ownership.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! A right that is taken back ends what waits and streams by it, and nothing else.
+//! Tests that revoking a permission ends the waits and streams that depend on it, and nothing else.
 
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ const WAITS: &[&str] = &[
     "POST /v1/latches/a.l/await?wait=10m",
 ];
 
-/// The problem with which a stream ends.
+/// Returns the problem with which a stream ends.
 async fn end_of(mut stream: Frames) -> Value {
     let mut last = Value::Null;
     while let Some(line) = stream.line().await {
@@ -42,7 +42,7 @@ async fn end_of(mut stream: Frames) -> Value {
     last["problem"].take()
 }
 
-/// Open all of them, and see them end with this code by `end`.
+/// Opens all waits and streams, and checks that `end` terminates them with this code.
 async fn all_end(who: &Who, looker: &Who, code: &str, end: impl AsyncFnOnce() -> Who) {
     looker.may("POST /v1/locks/a.busy/acquire?ttl=1h", "").await;
     looker.may("PUT /v1/latches/a.l", r#"{"count":1}"#).await;
@@ -169,7 +169,7 @@ async fn no_stream_keeps_alive_what_hangs_on_its_session_without_a_right() {
     }
 }
 
-/// The end of the stream closed the session, as if its reader had left: the lock had two holders.
+/// Regression test: ending the stream closed the session as if its client had left, so the lock had two holders.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_held_stays_though_it_was_to_expire_with_its_connection() {
     let (_running, admin) = closed().await;

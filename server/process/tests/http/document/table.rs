@@ -1,4 +1,4 @@
-//! The tables of endpoints in docs/reference/http-api.md, made of the same rows as the document.
+//! Generates the endpoint tables in docs/reference/http-api.md from the same routes as the OpenAPI document.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -7,20 +7,20 @@ use serde_json::Value;
 
 use super::{DOCUMENT, operations};
 
-/// Ends what is made; before it stands `<!-- made: FAMILY -->`.
+/// Ends a generated section, which begins with `<!-- made: FAMILY -->`.
 const END: &str = "<!-- made -->";
 
-/// What all reads or all changes take: a rule of the page, and no news in a row.
+/// Parameters that all reads or all writes accept. The page describes them once, so the rows omit them.
 const EVERYWHERE: &[&str] = &["consistency", "max_stale", "min_revision", "if_held", "idempotency_key"];
 
-/// Parameters that go together have one word, which the page explains: where the first is, the word stands for all.
+/// Groups of parameters that the page explains under one word. The word replaces the group at its first parameter.
 const TOGETHER: &[(&str, &[&str])] = &[
     ("*pages*", &["cursor", "limit", "revision"]),
     ("*watch*", &["watch", "after", "heartbeat", "initial", "limit", "on_gap"]),
     ("*life*", &["hold", "on_disconnect", "session", "ttl"]),
 ];
 
-/// Forms of an answer that go without saying.
+/// Default response formats, which the tables omit.
 const PLAIN: &[&str] = &["json", "ndjson", "sse"];
 
 #[test]
@@ -48,7 +48,7 @@ fn of_endpoints_is_made_of_the_rows() {
     );
 }
 
-/// What a family is, and its requests.
+/// Renders the description of a resource type and its requests.
 fn made(family: &Value) -> String {
     let says = family["description"].as_str().unwrap();
     let mut text = format!("{says}\n\n| request | does | takes |\n|---|---|---|\n");
@@ -61,7 +61,7 @@ fn made(family: &Value) -> String {
     text
 }
 
-/// The parameters of a query by their names, and what the body is.
+/// Renders the names of the query parameters, and a description of the body.
 fn taken(operation: &Value) -> String {
     let params = operation["parameters"].as_array().unwrap();
     let query = || params.iter().filter(|param| param["in"] == "query");
@@ -88,7 +88,7 @@ fn taken(operation: &Value) -> String {
     taken.join(" ")
 }
 
-/// `{kind, ttl}` of the schema of an object.
+/// Renders the fields of an object schema, such as `{kind, ttl}`.
 fn members(schema: &Value) -> String {
     let target = schema["$ref"].as_str().and_then(|to| DOCUMENT.pointer(to.trim_start_matches('#')));
     let properties = target.unwrap_or(schema)["properties"].as_object();

@@ -1,4 +1,4 @@
-//! Many things of each kind, made by a few large entries.
+//! Fills a node with many objects of each type, using a few large log entries.
 
 use std::time::Duration;
 
@@ -13,19 +13,19 @@ use coracle_store::{
 use futures::{StreamExt as _, stream};
 use tokio::time::Instant;
 
-/// So long do they live that nobody renews them.
+/// A lifetime so long that the test needs no renewals.
 const TTL: Millis = Millis(*limits::TTL_MS.end());
-/// Entries under way at once.
+/// The number of entries in flight at once.
 const TOGETHER: usize = 8;
 /// One message or value of a backlog.
 const HEAVY: usize = 1 << 20;
 
-/// A cluster that is filled.
+/// A node that is being filled with test data.
 pub struct Crowd {
     pub node: Node,
-    /// Things of a kind.
+    /// The number of objects of each type.
     pub many: u64,
-    /// Megabytes that lie somewhere.
+    /// The size of the backlog, in megabytes.
     pub backlog: u64,
 }
 
@@ -61,7 +61,7 @@ impl Crowd {
         assert!(reply.result.is_ok(), "{:?}", reply.result);
     }
 
-    /// Each one an operation, in any order.
+    /// Applies one operation for each item, in any order.
     async fn each(&self, operations: impl Iterator<Item = Operation>, together: usize) {
         let (mut operations, mut entries) = (operations.peekable(), Vec::new());
         while operations.peek().is_some() {
@@ -76,7 +76,7 @@ impl Crowd {
         self.each(operations.map(|operation| operation.encode()), limits::OPERATIONS).await;
     }
 
-    /// The sessions that the others belong to.
+    /// Opens the sessions that own the other objects.
     pub async fn sessions(&self, count: u64) {
         let open = |number| Operation::OpenSession(OpenSession::new(session(number), TTL));
         self.each((0..count).map(open), limits::OPERATIONS).await;
@@ -89,7 +89,7 @@ impl Crowd {
         self.each((0..self.backlog).map(heavy), 1).await;
     }
 
-    /// Session 0 has as many keys as it may.
+    /// Session 0 gets the maximum number of keys.
     pub async fn attached_keys(&self) {
         let key = |number| put(&name("mine/", number), Vec::new(), attached(0));
         self.each((0..limits::HOLDS as u64).map(key), limits::OPERATIONS).await;

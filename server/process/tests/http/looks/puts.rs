@@ -1,4 +1,4 @@
-//! How long puts take while something else goes on.
+//! Measures the latency of puts while reads run concurrently.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use crate::client::Client;
 
-/// Connections that put, each without a pause.
+/// The number of connections that put continuously.
 const WRITERS: usize = 4;
-/// For how long.
+/// The duration of a measurement.
 const TIME: Duration = Duration::from_millis(1500);
 
-/// What puts took, sorted; and how many looks there were meanwhile.
+/// The sorted latencies of puts, and the number of reads that ran meanwhile.
 pub struct Puts {
     took: Vec<Duration>,
     looks: u64,
@@ -20,12 +20,12 @@ pub struct Puts {
 
 type Doing = Box<dyn FnOnce(Arc<AtomicBool>) -> u64 + Send>;
 
-/// Leave them alone.
+/// Measures puts without concurrent reads.
 pub fn nothing() -> Doing {
     Box::new(|_| 0)
 }
 
-/// Look at the same again and again.
+/// Measures puts while the same read runs repeatedly.
 pub fn looking(address: SocketAddr, url: String) -> Doing {
     Box::new(move |over| {
         runtime().block_on(async {
@@ -40,7 +40,7 @@ pub fn looking(address: SocketAddr, url: String) -> Doing {
 }
 
 impl Puts {
-    /// Puts beside what is done. Threads of their own: the server has its one to itself, as on a small machine.
+    /// Measures puts beside other work. Clients use their own threads, so the server keeps its one, as on a small machine.
     pub async fn during(address: SocketAddr, doing: Doing) -> Self {
         let (over, looks) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (until, counted) = (over.clone(), looks.clone());
@@ -57,7 +57,7 @@ impl Puts {
         self.took[self.took.len() * 99 / 100]
     }
 
-    /// As people read it.
+    /// Formats the measurement for a report.
     pub fn beside(&self, alone: &Self) -> String {
         let (p99, before, looks) = (self.p99(), alone.p99(), self.looks);
         let times = p99.as_secs_f64() / before.as_secs_f64();

@@ -1,8 +1,9 @@
-//! Conversations with etcd, played again: `testdata/v2/*.txt` has what etcd 3.4.23 answered, and a node must answer the same.
-//! `ETCD=PROGRAM` plays them against an etcd that has `--enable-v2`, and with `REWRITE=1` writes down what it answers.
+//! Replays `testdata/v2/*.txt`, which holds responses recorded from etcd 3.4.23. A node must return the same.
+//! `ETCD=PROGRAM` replays them against an etcd that has `--enable-v2`, and `REWRITE=1` then records its responses.
 //!
-//! A line is `METHOD PATH FORM`, and its answer the next one: status, `X-Etcd-Index`, body. `bob= GET PATH` begins to wait,
-//! `bob?` takes what it is told next. Each conversation begins at index 10. Of a ttl the thousands are kept, rounded up.
+//! A request is a line `METHOD PATH FORM`. The next line is its response: status, `X-Etcd-Index`, body.
+//! `bob= GET PATH` starts a wait, and `bob?` reads its next result. Each conversation begins at index 10. TTLs are
+//! rounded up to a multiple of a thousand.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
