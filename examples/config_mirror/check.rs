@@ -39,7 +39,7 @@ pub async fn events(client: &Coracle, cluster: &Cluster, seen: &[Seen], before: 
         let key = entry.key.as_bytes().escape_ascii().to_string();
         let event = last.get(key.as_str()).with_context(|| format!("missing in the record: {key}"))?;
         let (revision, version) = (entry.mod_revision, entry.version);
-        ensure!((event.revision, event.version) == (revision, version), "another last change: {key}");
+        ensure!((event.revision, event.version) == (revision, version), "the last change differs: {key}");
     }
     for node in &cluster.nodes {
         let kept = history(&node.url, before).await.with_context(|| format!("history of {}", node.name))?;

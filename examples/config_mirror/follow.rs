@@ -46,7 +46,7 @@ pub async fn run() -> Result<()> {
             _ => {}
         }
     }
-    bail!("the watch ended before the end mark came")
+    bail!("the watch ended before the end marker arrived")
 }
 
 struct Mirror {
@@ -84,7 +84,7 @@ impl Mirror {
         let Some(name) = key.as_bytes().strip_prefix(self.files.as_bytes()) else { return Ok(None) };
         let path = Path::new(std::ffi::OsStr::from_bytes(name));
         let inside = path.components().all(|part| matches!(part, Component::Normal(_)));
-        ensure!(inside && !name.is_empty(), "a key that is no path: {key:?}");
+        ensure!(inside && !name.is_empty(), "the key is not a valid path: {key:?}");
         Ok(Some(self.folder.join(path)))
     }
 }

@@ -75,7 +75,7 @@ async fn mirror(folder: &Path, short: bool) -> Result<()> {
 
     let (target, log) = (folder.join("target"), folder.join("events.log"));
     let follower = start_follower(&cluster, &target, &log).await?;
-    println!("follower  pid {} writes what it sees into another directory", follower.0.id());
+    println!("follower  pid {} mirrors the changes to another directory", follower.0.id());
 
     let import = cli(&cluster, &["kv", "import"], &source)?.spawn().map(Running)?;
     kill_the_leader_midway(&mut cluster, &client, taken.files).await?;
@@ -142,9 +142,9 @@ async fn kill_the_leader_midway(cluster: &mut Cluster, client: &Coracle, files: 
     leader.kill()?;
     let killed = Instant::now();
     let (there, _) = client.kv().list(FILES).count().await?;
-    println!("leader    {} killed with kill -9 when {there} of {files} files were there", leader.name);
+    println!("leader    {} killed with kill -9 when {there} of {files} files were imported", leader.name);
     ensure!(there < files, "the import was over before the leader was killed: use a larger tree");
-    println!("leader    another one answered after {:.1?}", killed.elapsed());
+    println!("leader    a new leader responded after {:.1?}", killed.elapsed());
     leader.start()?;
     let restarted = Instant::now();
     // Generous: the import goes on meanwhile, perhaps with debug builds on a busy machine.

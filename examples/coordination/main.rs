@@ -90,10 +90,10 @@ async fn play(folder: &Path, orders: usize) -> Result<()> {
             seen.percent("fetch-1").is_some_and(|p| p <= 40)
         })
         .await?;
-    let in_hand = console.seen.note("fetch-1").context("no order is said")?;
+    let in_hand = console.seen.note("fetch-1").context("the worker reported no order")?;
     crew.kill("fetch-1")?;
     let killed = Instant::now();
-    println!("killed    fetch-1, with {in_hand} in hand");
+    println!("killed    fetch-1, while it processed {in_hand}");
     console.until("its end is told", |seen| seen.gone.contains("fetch-1")).await?;
     println!(
         "gone      fetch-1, as the console hears {:.1?} later; its order went back: {}",
@@ -115,8 +115,8 @@ async fn play(folder: &Path, orders: usize) -> Result<()> {
         .until("all work by the new setting", |seen| living.iter().all(|name| seen.works_by(name, "5ms")))
         .await?;
 
-    let made_by = console.seen.goods.get(&in_hand).context("the order in hand is not among the goods")?;
-    ensure!(!made_by.contains("fetch-1"), "{in_hand} was finished by the dead: {made_by}");
+    let made_by = console.seen.goods.get(&in_hand).context("the interrupted order is not among the goods")?;
+    ensure!(!made_by.contains("fetch-1"), "{in_hand} was finished by the killed worker: {made_by}");
     println!("goods     {orders} of {orders}; {in_hand} was made by {made_by}");
     console.check(orders, &living).await?;
     crew.stop();

@@ -20,7 +20,7 @@ pub async fn run() -> Result<()> {
     let (from, to) = match name.split('-').next() {
         Some("fetch") => ((ORDERS, "fetch"), PARTS),
         Some("press") => ((PARTS, "press"), GOODS),
-        _ => bail!("a program is a fetch or a press name={name}"),
+        _ => bail!("a worker's name must begin with fetch or press name={name}"),
     };
     let client = Coracle::connect([urls]).await?;
     let session = client.session().ttl(TTL).name(format!("{PLANT}{name}")).open().await?;
@@ -80,6 +80,6 @@ async fn settings(client: &Coracle, name: &str) -> Result<watch::Receiver<Durati
             }
         }
     });
-    came.await.context("no settings came")?;
+    came.await.context("no settings arrived")?;
     Ok(pace)
 }

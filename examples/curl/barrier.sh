@@ -1,5 +1,5 @@
 #!/bin/sh
-# Barriers: meet, begin and end together, gates.
+# Barriers: synchronize steps, double barriers, gates.
 set -eu
 . "$(dirname "$0")/check.sh"
 N=curl-example%2Fstep
@@ -16,13 +16,13 @@ until curl -s "$A/v1/barriers/$N" | grep -q '"waiting":2'; do sleep 0.1; done
 refused=$(curl -s "$B/v1/barriers/$N/enter?id=d" -X POST)
 case $refused in *'"index":2'*) ;; *) want index "$refused" ;; esac
 
-# The third one came: all pass, also the one that asks again later.
+# The third worker has arrived, so all pass, including one that retries later.
 wait $a
 want "\"generation\":$generation,\"index\"" "$(cat "$scratch/a")"
 want "\"id\":\"b\",\"generation\":$generation" "$(curl -s "$A/v1/barriers/$N/enter?id=b&keep=true&generation=$generation" -X POST)"
 want "\"generation\":$((generation + 1))" "$(curl -s "$B/v1/barriers/$N")"
 
-# One gives up: the other is told that this time never comes.
+# One worker gives up, and the other learns that this generation will never complete.
 curl -s "$A/v1/barriers/$N/enter?id=a&ttl=30s&wait=30s" -X POST >"$scratch/a" &
 a=$!
 until curl -s "$B/v1/barriers/$N" | grep -q '"waiting":1'; do sleep 0.1; done
@@ -41,7 +41,7 @@ want '"inside":1' "$(curl -s "$A/v1/barriers/$J/leave?id=a" -X POST)"
 want '"inside":0' "$(curl -s "$B/v1/barriers/$J/leave?id=b" -X POST)"
 curl -s "$A/v1/barriers/$J" -X DELETE >/dev/null
 
-# A gate: closed, until somebody opens it.
+# A gate blocks until a client opens it.
 G=curl-example%2Fgo
 curl -s "$A/v1/barriers/$G/close" -X POST >/dev/null
 want '"code":"barrier_waiting"' "$(curl -s "$B/v1/barriers/$G/await" -X POST)"

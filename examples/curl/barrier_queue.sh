@@ -1,5 +1,5 @@
 #!/bin/sh
-# Barrier queues: items wait until a condition holds, then all of them run, in order; and then the big task.
+# Barrier queues: items wait until a condition holds, then are delivered in order, followed by a finalizer.
 set -eu
 . "$(dirname "$0")/check.sh"
 Q=$A/v1/queues/curl-example-nightly
@@ -7,22 +7,22 @@ R=$B/v1/queues/curl-example-nightly
 S=$A/v1/queues/curl-example-start
 for name in nightly start; do curl -s "$A/v1/queues/curl-example-$name" -X DELETE >/dev/null; done
 
-# Three regions report; when the last is there, their reports are worked on in order, and then the summary is due.
+# Three regions report. After the last one, the reports are processed in order, and then the summary.
 want 20 "$(status "$Q" -X PUT -d '{"kind":"barrier","barrier":{"contains":["north","south","west"],"strict":true,"finalizer":{"value":"summary"}}}')"
 want '"generation":1' "$(curl -s "$Q/messages?id=north" -d 1)"
 want '"duplicate":true' "$(curl -s "$R/messages?id=north" -d 1)"
 curl -s "$Q/messages?id=west" -d 3 >/dev/null
 
-# Who is missing? Until it is there, nobody gets anything.
+# List the missing region. Nothing is delivered until it reports.
 want '"missing":["south"]' "$(curl -s "$R")"
 want '"items":[]' "$(curl -s "$Q/receive?max=10" -X POST)"
 
-# The entry of the last one releases all of them at once; a later one is of the next generation.
+# The last report releases all of them at once. A later report belongs to the next generation.
 curl -s "$Q/messages?id=south" -d 2 >/dev/null
 want '"generation":2' "$(curl -s "$R/messages?id=north" -d 4)"
 want '"size":3' "$(curl -s "$Q")"
 
-# One after the other, each when the one before is done.
+# Each item is delivered after the previous one is acknowledged.
 receipt=
 for ordinal in 0 1 2; do
 	item=$(curl -s "$R/receive?max=10${receipt:+&acks=$receipt}" -X POST)
@@ -43,7 +43,7 @@ want '"released":false' "$(curl -s "$Q/break?reason=wrong+day" -X POST)"
 want '"broken":"wrong day"' "$(curl -s "$R")"
 want '"progress":"1/2"' "$(curl -s "$Q" -X PUT -d '{"kind":"barrier","barrier":{"size":2,"strict":true}}')"
 
-# All start together, and each knows which it is: its own wait answers its ordinal.
+# All workers start together, and each one's wait returns its ordinal.
 want 20 "$(status "$S" -X PUT -d '{"kind":"barrier","barrier":{"size":2,"delivery":"self"}}')"
 curl -s "$S/messages?id=ann&wait=20s" -d x >"$scratch/ann" &
 ann=$!

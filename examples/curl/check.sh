@@ -1,7 +1,7 @@
-# Sourced by the scripts: where to send requests, and what must be in the answers.
+# Helpers that the scripts source to choose nodes and check responses.
 
 C=${CORACLE_URL:-http://127.0.0.1:7070}
-# Several nodes: each script picks others than the one before, with the same result.
+# With several nodes, each script picks different ones than the previous script. The results are the same.
 node() {
 	echo "$C" | tr ',' '\n' | sed -n "$((($1 % $(echo "$C" | tr ',' '\n' | wc -l)) + 1))p"
 }
@@ -10,8 +10,8 @@ B=$(node 1)
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
-# CORACLE_KILLS is a process to kill before the fourth request: the leader. From then on an answer may be "not now": the same request again, under the same
-# Idempotency-Key, so that it has one effect. Streams and everything else go straight to curl.
+# CORACLE_KILLS is the leader's process ID, which is killed before the fourth request. After that, a request that fails
+# temporarily is retried with the same Idempotency-Key, so it takes effect once. Streams and the rest go straight to curl.
 curl() {
 	case " $* " in
 	# Always in the background or in a pipe: the process that is killed there shall be curl itself.
@@ -42,7 +42,7 @@ patient() {
 	return "$code"
 }
 
-# want TEXT ACTUAL: the answer has this text in it.
+# want TEXT ACTUAL: checks that the response contains TEXT.
 want() {
 	case $2 in
 	*"$1"*) echo "ok    $1" ;;
@@ -54,12 +54,12 @@ want() {
 	esac
 }
 
-# member NAME JSON: the value of the first member of that name, a string or a number.
+# member NAME JSON: prints the first JSON field with that name, a string or a number.
 member() {
 	echo "$2" | tr ',{' '\n\n' | sed -n "s/^\"$1\":\"\{0,1\}\([^\"}]*\).*/\1/p" | head -n 1
 }
 
-# eventually FILE TEXT: the text appears in the file within 10 s.
+# eventually FILE TEXT: checks that TEXT appears in the file within 10 s.
 eventually() {
 	for _ in $(seq 100); do
 		grep -qs -- "$2" "$1" && echo "ok    $2" && return
@@ -68,7 +68,7 @@ eventually() {
 	want "$2" "$(cat "$1")"
 }
 
-# status ARGUMENTS: only the HTTP status.
+# status ARGUMENTS: prints only the HTTP status.
 status() {
 	curl -s -o /dev/null -w '%{http_code}' "$@"
 }

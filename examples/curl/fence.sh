@@ -1,11 +1,11 @@
 #!/bin/sh
-# Fences: a store that knows no locks turns stale holders away.
+# Fences: an external resource rejects stale lock holders.
 set -eu
 . "$(dirname "$0")/check.sh"
 N=curl-example%2Fprinter
 L=curl-example%2Ffenced
 
-# Ann holds a lock, and the printer lets her token pass.
+# Ann holds a lock, and the printer accepts her token.
 curl -s "$A/v1/fences/$N" -X DELETE >/dev/null
 ann=$(curl -s "$A/v1/locks/$L/acquire?ttl=30s&owner=ann" -X POST)
 token=$(member token "$ann")

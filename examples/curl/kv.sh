@@ -6,27 +6,27 @@ D=curl-example/kv
 
 curl -s "$A/v1/kv?prefix=$D/" -X DELETE >/dev/null
 
-# Put says which revision it made; the body is the value, nothing around it.
+# A put returns its revision. The body is the raw value.
 put=$(curl -s "$A/v1/kv/$D/color" -X PUT -d blue)
 want '"version":1' "$put"
 revision=$(member revision "$put")
 want blue "$(curl -s "$B/v1/kv/$D/color")"
 want "$revision" "$(curl -s -D - -o /dev/null "$B/v1/kv/$D/color" | grep -i '^etag')"
 
-# Only if nobody was faster.
+# A conditional write succeeds only if no other client wrote first.
 want '"version":2' "$(curl -s "$A/v1/kv/$D/color" -X PUT -d red -H "If-Match: $revision")"
 late=$(curl -s "$A/v1/kv/$D/color" -X PUT -d green -H "If-Match: $revision")
 want '"code":"revision_mismatch"' "$late"
 want '"effect":"none"' "$late"
 want 412 "$(status "$A/v1/kv/$D/color" -X PUT -d green -H 'If-None-Match: *')"
 
-# A retry with the same key has one effect.
+# A retry with the same Idempotency-Key takes effect once.
 key="retry-$$-$revision"
 first=$(curl -s "$A/v1/kv/$D/counted" -X PUT -d one -H "Idempotency-Key: $key")
 want "$first" "$(curl -s "$B/v1/kv/$D/counted" -X PUT -d one -H "Idempotency-Key: $key")"
 want '"code":"idempotency_key_reused"' "$(curl -s "$B/v1/kv/$D/counted" -X PUT -d two -H "Idempotency-Key: $key")"
 
-# Bytes are bytes.
+# Values can be binary.
 printf '\000\377\n' >"$scratch/bytes"
 curl -s "$A/v1/kv/$D/bytes" -T "$scratch/bytes" >/dev/null
 curl -s "$B/v1/kv/$D/bytes" -o "$scratch/back"
@@ -42,11 +42,11 @@ want "$D/a/1" "$page"
 want "$D/a/2" "$(curl -s "$A/v1/kv?prefix=$D/a/&limit=1&cursor=$(member next_cursor "$page")")"
 want '"count":2' "$(curl -s "$A/v1/kv?prefix=$D/a/&count_only=true")"
 
-# Keys that the server names, in order.
+# The server can generate sequential keys.
 want "$D/log/" "$(curl -s "$A/v1/kv/$D/log/" -X POST -d first)"
 want 201 "$(status "$A/v1/kv/$D/log/" -X POST -d second)"
 
-# The past.
+# Read past revisions.
 want blue "$(curl -s "$A/v1/kv/$D/color?revision=$revision")"
 want '"version":1' "$(curl -s "$A/v1/kv?key=$D/color&history=true")"
 

@@ -1,32 +1,32 @@
 #!/bin/sh
-# Locks: try, wait in line, release, fence.
+# Locks: try, wait, release, fence.
 set -eu
 . "$(dirname "$0")/check.sh"
 L=curl-example%2Fdeploy
 D=curl-example/lock
 
-# One curl is a complete lock: it has a session of its own.
+# One request acquires a lock, with an implicit session.
 ann=$(curl -s "$A/v1/locks/$L/acquire?ttl=30s&owner=ann" -X POST)
 want '"token":' "$ann"
 session=$(member session "$ann")
 token=$(member token "$ann")
 
-# Others are told who has it.
+# Other clients learn who holds it.
 refused=$(curl -s "$B/v1/locks/$L/acquire?ttl=30s&owner=bob" -X POST)
 want '"code":"lock_held"' "$refused"
 want '"owner":"ann"' "$refused"
 
-# Waiting for a moment, keeping the place: 202 and a position. The place lives with the session.
+# Wait briefly and stay in the wait queue: the response is 202 with a position, which is attached to the session.
 bob=$(curl -s -w ' %{http_code}' "$B/v1/locks/$L/acquire?ttl=30s&owner=bob&wait=100ms&keep=true" -X POST)
 want ' 202' "$bob"
 want '"position":1' "$bob"
 bobs=$(member session "$bob")
 
-# What Ann writes is good while she holds it.
+# Ann's guarded writes succeed while she holds the lock.
 guard="If-Held: locks/$L; token=$token"
 want 20 "$(status "$A/v1/kv/$D/version" -X PUT -d 1 -H "$guard")"
 
-# Bob waits on; the entry that releases grants.
+# Bob keeps waiting. The log entry that releases the lock also grants it to him.
 curl -s "$A/v1/locks/$L/acquire?session=$bobs&wait=20s" -X POST >"$scratch/bob" &
 waiting=$!
 want "$bobs" "$(curl -s "$B/v1/locks/$L/release?session=$session" -X POST)"
@@ -34,7 +34,7 @@ wait $waiting
 want "\"session\":\"$bobs\"" "$(cat "$scratch/bob")"
 [ "$(member token "$(cat "$scratch/bob")")" -gt "$token" ] && echo "ok    the token rises"
 
-# Ann does not know it yet. Her late write is refused.
+# Ann is not aware of that yet. Her late write is rejected.
 late=$(curl -s "$A/v1/kv/$D/version" -X PUT -d 2 -H "$guard")
 want '"code":"fence_stale"' "$late"
 want 1 "$(curl -s "$B/v1/kv/$D/version")"

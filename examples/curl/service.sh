@@ -1,5 +1,5 @@
 #!/bin/sh
-# Services: register, find, pick, drain; who dies is critical at once.
+# Services: register, find, pick, drain. A crashed instance becomes critical immediately.
 set -eu
 . "$(dirname "$0")/check.sh"
 S=curl-example%2Fweb
@@ -17,27 +17,27 @@ want '"healthy":2' "$(curl -s "$B/v1/services/$S")"
 want '"id":"b"' "$(curl -s "$A/v1/services/$S?zone=west&tag=blue&healthy=true")"
 want '[{"targets":["10.0.0.1:8080"]' "$(curl -s "$B/v1/services/$S?format=prometheus")"
 
-# Whom to call: a bare host:port. The zone first, the less loaded, the same for the same key.
+# A pick returns a bare host:port. It can prefer a zone, a less loaded instance, or the same instance for the same key.
 want 10.0.0.2:8080 "$(curl -s "$A/v1/services/$S/pick?format=raw&zone=west")"
 want 10.0.0.2:8080 "$(curl -s "$B/v1/services/$S/pick?format=raw&strategy=least")"
 one=$(curl -s "$A/v1/services/$S/pick?format=raw&strategy=sticky&key=ann")
 want "$one" "$(curl -s "$B/v1/services/$S/pick?format=raw&strategy=sticky&key=ann")"
 
-# Errors in a row eject, whoever reports them.
+# Consecutive errors eject an instance, regardless of which client reports them.
 curl -s "$A/v1/services/$S/instances/b/report?result=error" -X POST >/dev/null
 want '"ejected_until":' "$(curl -s "$B/v1/services/$S/instances/b/report?result=error" -X POST)"
 want 10.0.0.1:8080 "$(curl -s "$A/v1/services/$S/pick?format=raw&n=5")"
 
-# Registered again, it is another generation. The farewell of the former one is refused.
+# Registering again starts a new generation. A deregistration of the previous one is rejected.
 want '"generation":' "$(curl -s "$B/v1/services/$S/instances/a" -X PUT -d "$(at 3 east)")"
 want '"code":"instance_replaced"' "$(curl -s "$A/v1/services/$S/instances/a?generation=$generation" -X DELETE)"
 
-# Drained, it is picked no more. With nobody left there is a problem.
+# A drained instance is no longer picked. With no instance left, a pick fails.
 want '"status":"draining"' "$(curl -s "$A/v1/services/$S/instances/a/drain?deadline=1h" -X POST)"
 curl -s "$B/v1/services/$S/instances/b" -X DELETE >/dev/null
 want '"code":"no_healthy_instance"' "$(curl -s "$A/v1/services/$S/pick")"
 
-# Wait until somebody is there: one that lives for as long as this curl.
+# Wait for an instance. This one stays registered while its curl runs.
 curl -s "$A/v1/services/$S?wait=20s&min=1" >"$scratch/waiting" &
 waiting=$!
 curl -sN "$B/v1/services/$S/instances/c?hold=true&ttl=1s" -X PUT -d "$(at 4 east)" >"$scratch/hold" &
@@ -45,7 +45,7 @@ hold=$!
 wait $waiting
 want '"id":"c"' "$(cat "$scratch/waiting")"
 
-# It dies: critical at once, gone when the service says so.
+# The instance crashes. It is critical immediately, and is removed when the service's settings say so.
 curl -s "$A/v1/services/$S" -X PUT -d '{"deregister_after":"500ms"}' >/dev/null
 curl -sN "$A/v1/services/$S?watch=true&initial=false" >"$scratch/watch" &
 watch=$!

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Sessions: keys that live as long as somebody says so.
+# Sessions: keys that exist as long as a client renews them.
 set -eu
 . "$(dirname "$0")/check.sh"
 D=curl-example/session
@@ -12,11 +12,11 @@ shown=$(curl -s "$B/v1/sessions/$session")
 want worker-3 "$shown"
 want "$D/worker-3" "$shown"
 
-# Progress travels with a renewal.
+# A renewal can report progress.
 curl -s "$A/v1/sessions/$session/renew" -d '{"progress":{"percent":40,"note":"copying"}}' >/dev/null
 want '"percent":40' "$(curl -s "$B/v1/sessions/$session")"
 
-# What is taken from it meanwhile, the next renewal tells; the revision of an answer is the next after.
+# A renewal reports what the session has lost. Pass the revision of each response as the next `after`.
 seen=$(member revision "$(curl -s "$A/v1/sessions/$session/renew" -X POST)")
 curl -s "$A/v1/locks/$L/acquire?session=$session" -X POST >/dev/null
 curl -s "$B/v1/locks/$L?reason=maintenance" -X DELETE >/dev/null
@@ -24,7 +24,7 @@ renewed=$(curl -s "$A/v1/sessions/$session/renew?after=$seen" -X POST)
 want '"reason":"broken"' "$renewed"
 want '"lost":[]' "$(curl -s "$B/v1/sessions/$session/renew?after=$(member revision "$renewed")" -X POST)"
 
-# Work that stands still is seen by whoever looks.
+# Other clients can see that work has stalled.
 slow=$(member id "$(curl -s "$A/v1/sessions" -d '{"name":"worker-4","stall_after":"1s"}')")
 curl -sN "$B/v1/sessions/$slow?watch=true" >"$scratch/slow" &
 watch=$!
@@ -33,12 +33,12 @@ kill $watch
 want '"state":"stalled"' "$(curl -s "$A/v1/sessions/$slow")"
 curl -s "$A/v1/sessions/$slow" -X DELETE >/dev/null
 
-# The end of the session is the end of its keys.
+# When the session ends, its keys are deleted.
 want "$D/worker-3" "$(curl -s "$A/v1/sessions/$session" -X DELETE)"
 want 404 "$(status "$B/v1/kv/$D/worker-3")"
 want '"code":"session_expired"' "$(curl -s "$A/v1/kv/$D/worker-3?session=$session" -X PUT -d late)"
 
-# A ttl alone is a session of its own; nobody renews this one.
+# A ttl without a session creates an implicit one. This one is never renewed.
 put=$(curl -s "$A/v1/kv/$D/short?ttl=1s" -X PUT -d gone-soon)
 want '"session":"' "$put"
 want 304 "$(status "$B/v1/kv/$D/short?wait=100ms&after=$(member revision "$put")")"

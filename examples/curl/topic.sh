@@ -1,11 +1,11 @@
 #!/bin/sh
-# Topics: publish, read on, follow, patterns, a table of settings, a durable subscription.
+# Topics: publish, resume, follow, patterns, a table of settings, a durable subscription.
 set -eu
 . "$(dirname "$0")/check.sh"
 run=$(cat /proc/sys/kernel/random/uuid)
 T=curl-example.$run
 
-# A message is a body. It has a seq in its topic, and a revision: one order over all topics.
+# The body is the message. It gets a seq within its topic, and a revision that orders it across all topics.
 first=$(curl -s "$A/v1/topics/$T.paid/messages" -d 'order 1')
 want '"seq":' "$first"
 seq=$(member seq "$first")
@@ -14,12 +14,12 @@ curl -s "$B/v1/topics/$T.sent/messages" -d 'order 1' -H 'Coracle-Meta-Carrier: p
 batch=$(curl -s "$A/v1/topics/$T.paid/messages?batch=true" -d '{"items":[{"value":"order 2"},{"value":"order 3"}]}')
 want '"first_seq":' "$batch"
 
-# Read on from a position, on any node.
+# Resume from a position, on any node.
 want '"value":"order 2"' "$(curl -s "$B/v1/topics/$T.paid/messages?after=$seq&limit=1")"
 want '"value":"order 3"' "$(curl -s "$B/v1/topics/$T.paid/messages?from=last")"
 want '"carrier":"pigeon"' "$(curl -s "$A/v1/topics/$T.*/messages")"
 
-# Insist on the topic one knows.
+# Publish only if the last seq of the topic is the expected one.
 want '"code":"seq_mismatch"' "$(curl -s "$A/v1/topics/$T.paid/messages?expect_last_seq=$seq" -d late)"
 
 # Follow a pattern: one JSON object a line, Ctrl-C to stop. Positions of a pattern are revisions.
@@ -30,7 +30,7 @@ curl -s "$A/v1/topics/$T.sent/messages" -d 'order 3' >/dev/null
 eventually "$scratch/stream" '"value":"order 3","content_type":"text/plain; charset=utf-8"}]}'
 kill $stream
 
-# What is beyond the bounds goes, and whoever comes later is told.
+# Retention deletes messages beyond the limits, and later readers are notified.
 want '"max_messages":1' "$(curl -s "$A/v1/topics/$T.paid" -X PUT -d '{"max_messages":1}')"
 want '"gap":{"from":'"$seq" "$(curl -s "$B/v1/topics/$T.paid/messages?after=$seq")"
 
@@ -41,7 +41,7 @@ settings=$(curl -s "$B/v1/topics/$T.settings/messages")
 want '"value":"red"' "$settings"
 case $settings in *blue*) echo "FAIL  an old value is kept"; exit 1 ;; esac
 
-# A durable subscription keeps its place; what is not acknowledged comes back.
+# A durable subscription remembers its position, and redelivers unacknowledged messages.
 S=$T.jobs/subscriptions/worker
 want '"lag":0' "$(curl -s "$A/v1/topics/$S" -X PUT -d '{"max_deliveries":2}')"
 curl -s "$B/v1/topics/$S/receive?wait=20s" -X POST >"$scratch/one" &
@@ -54,7 +54,7 @@ receipt=$(member receipt "$one")
 want '"ok":true' "$(curl -s "$A/v1/topics/$S/ack?receipt=$receipt" -X POST)"
 want '"code":"receipt_stale"' "$(curl -s "$A/v1/topics/$S/ack?receipt=$receipt" -X POST)"
 
-# Twice given back is dead: it is in a topic of the dead, with why.
+# A message that is requeued twice goes to a dead-letter topic, with the reason.
 curl -s "$A/v1/topics/$T.jobs/messages" -d 'job 2' >/dev/null
 for try in 1 2; do
 	receipt=$(member receipt "$(curl -s "$B/v1/topics/$S/receive" -X POST)")

@@ -1,10 +1,10 @@
 #!/bin/sh
-# A line of curl for each thing one comes here for; then all of them in one transaction.
+# One curl request for each main feature, then all of them in one transaction.
 set -eu
 . "$(dirname "$0")/check.sh"
 N=curl-example-tour
 
-# A value, read, changed if nobody was faster, and followed.
+# Write a value, read it, update it conditionally, and watch it.
 put=$(curl -s "$A/v1/kv/$N/color" -X PUT -d blue)
 revision=$(member revision "$put")
 want blue "$(curl -s "$B/v1/kv/$N/color")"
@@ -16,12 +16,12 @@ want '"code":"revision_mismatch"' "$(curl -s "$B/v1/kv/$N/color" -X PUT -d green
 eventually "$scratch/watch" '"value":"red"'
 kill $watch
 
-# A lock for half a minute, waited for.
+# Wait for a lock and hold it for half a minute.
 lock=$(curl -s "$A/v1/locks/$N/acquire?ttl=30s&wait=1m" -X POST)
 want '"valid_for":"30s"' "$lock"
 token=$(member token "$lock")
 
-# A message, received by one for a minute.
+# Send a message, and receive it with a visibility timeout of a minute.
 want '"id":"' "$(curl -s "$B/v1/queues/$N/messages" -d hello)"
 message=$(curl -s "$A/v1/queues/$N/receive?wait=20s&visibility=1m" -X POST)
 want '"value":"hello"' "$message"
@@ -37,7 +37,7 @@ leads=$!
 eventually "$scratch/leads" '"type":"acquired"'
 kill $leads
 
-# Paid, acknowledged, sent on, told, counted: in one entry, under the lock, once.
+# Pay, acknowledge, forward, publish and count: in one log entry, under the lock, exactly once.
 curl -s "$A/v1/kv/$N/order" -X DELETE >/dev/null
 curl -s "$A/v1/kv/$N/stock" -X PUT -d 3 >/dev/null
 order='{"if":   [{"key":"'$N'/stock","value":"3"}, {"key":"'$N'/order","exists":false}, {"held":"locks/'$N'","token":'$token'}],

@@ -17,12 +17,12 @@ want 2 "$(curl -s "$B/v1/kv/$D/stock")"
 want "\"mod_revision\":$revision" "$(curl -s "$B/v1/kv/$D/stock?format=json")"
 want "\"mod_revision\":$revision" "$(curl -s "$B/v1/kv/$D/order?format=json")"
 
-# The second time the condition does not hold: the other branch, still a 200.
+# The second time, the condition fails and the other branch runs. The status is still 200.
 again=$(curl -s "$B/v1/txn" -d "$order")
 want '"succeeded":false' "$again"
 want '"value":"2"' "$again"
 
-# Nothing happens by halves.
+# A transaction is never partly applied.
 want '"code":"duplicate_key"' "$(curl -s "$A/v1/txn" -d '{"then":[{"op":"put","key":"'$D'/a","value":"1"},{"op":"delete","key":"'$D'/a"}]}')"
 want 404 "$(status "$A/v1/kv/$D/a")"
 want '"code":"invalid_argument"' "$(curl -s "$A/v1/txn" -d '{"then":[{"op":"put","key":"'$D'/a","value":"1","colour":"red"}]}')"
@@ -35,7 +35,7 @@ want '"succeeded":true' "$(curl -s "$B/v1/txn" -d "$(held "$token")")"
 curl -s "$A/v1/sessions/$(member session "$lock")" -X DELETE >/dev/null
 want '"succeeded":false' "$(curl -s "$B/v1/txn" -d "$(held "$token")")"
 
-# Recipes and keys in one entry: paid, sent to be shipped, told, counted. Again: nothing, because it was paid.
+# Keys and recipes in one entry: pay, queue the shipment, publish and count. A repeat does nothing, as the order is paid.
 pay='{"if":[{"key":"curl-example/paid/7","exists":false}],
  "then":[{"op":"put","key":"curl-example/paid/7","value":"yes"}, {"op":"send","queue":"curl-example-ship","value":"7"},
          {"op":"publish","topic":"curl-example.paid","value":"7"}, {"op":"add","counter":"curl-example-sold","delta":1}],

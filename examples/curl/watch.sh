@@ -7,11 +7,11 @@ D=curl-example/watch
 curl -s "$A/v1/kv?prefix=$D/" -X DELETE >/dev/null
 start=$(member revision "$(curl -s "$A/v1/kv/$D/color" -X PUT -d blue)")
 
-# Long-poll: nothing new is 304, something new is the new state.
+# Long-poll: the response is 304 if nothing changed, and otherwise the new state.
 want 304 "$(status "$B/v1/kv/$D/color?wait=200ms&after=$start")"
 curl -s "$B/v1/kv/$D/color?wait=20s&after=$start" >"$scratch/poll" &
 poll=$!
-# A stream, through another node: one JSON object a line, one line a revision.
+# Stream from another node: one JSON object per line, and one line per revision.
 curl -sN "$B/v1/kv?prefix=$D/&watch=true" >"$scratch/lines" &
 stream=$!
 curl -sN "$A/v1/kv?prefix=$D/&watch=true&initial=false" -H 'Accept: text/event-stream' >"$scratch/sse" &
@@ -33,10 +33,10 @@ eventually "$scratch/sse" "id: $second"
 curl -s "$A/v1/txn" -d "{\"then\":[{\"op\":\"put\",\"key\":\"$D/x\",\"value\":\"1\"},{\"op\":\"put\",\"key\":\"$D/y\",\"value\":\"2\"}]}" >/dev/null
 eventually "$scratch/lines" "$D/x.*$D/y"
 
-# Resuming after the first revision tells everything since, and ends when told so.
+# Resuming after the first revision replays all later changes, and ends at the requested limit.
 lines=$(curl -sN "$B/v1/kv?prefix=$D/&watch=true&after=$start&limit=2")
 want "\"revision\":$second" "$lines"
 want '"type":"bye"' "$lines"
 
-# All families on one stream.
+# All resource types on one stream.
 want '"family":"kv"' "$(curl -sN "$A/v1/events?family=kv&prefix=$D/&after=$start&limit=1")"

@@ -111,7 +111,7 @@ impl Crew {
     /// Returns the next report of any worker.
     pub async fn next(&mut self) -> Result<(usize, Said)> {
         let heard = tokio::time::timeout(SILENCE_MAX, self.heard.recv()).await;
-        let (number, said) = heard.context("no worker said anything for 30 s")?.context("no workers")?;
+        let (number, said) = heard.context("no worker reported anything for 30 s")?.context("no workers")?;
         match said {
             Said::Holds(token) | Said::Began(token) => drop(self.holding.insert(number, token)),
             Said::Finished(token) => {
@@ -120,7 +120,7 @@ impl Crew {
             }
             Said::RefusedByFile { .. } => {}
             Said::RefusedByStore { .. } => drop(self.holding.remove(&number)),
-            Said::Gone if self.workers[number].is_some() => bail!("worker {number} ended by itself"),
+            Said::Gone if self.workers[number].is_some() => bail!("worker {number} exited unexpectedly"),
             Said::Gone => self.interrupted.extend(self.holding.remove(&number)),
         }
         Ok((number, said))

@@ -27,13 +27,13 @@ pub fn parse(text: &str) -> Result<Ledger> {
         let worker = words.next().with_context(at)?.to_owned();
         match (words.next().with_context(at)?, sections.last_mut()) {
             ("begin", last) => {
-                ensure!(last.is_none_or(|last| last.token < token), "tokens do not rise at {}", at());
+                ensure!(last.is_none_or(|last| last.token < token), "tokens do not increase at {}", at());
                 sections.push(Section { token, worker, lines: 0, ended: false });
             }
             (word, Some(open)) if open.token == token && open.worker == worker && !open.ended => match word {
                 "line" => {
                     let place = words.next().and_then(|word| word.parse().ok());
-                    ensure!(place == Some(open.lines + 1), "a line is missing or doubled at {}", at());
+                    ensure!(place == Some(open.lines + 1), "a line is missing or duplicated at {}", at());
                     open.lines += 1;
                 }
                 _ => open.ended = true,
@@ -50,7 +50,7 @@ impl Ledger {
         for section in self.sections.iter().filter(|section| !section.ended) {
             ensure!(
                 interrupted.contains(&section.token),
-                "nobody disturbed it, yet it has no end: {section:?}"
+                "an undisturbed section is unfinished: {section:?}"
             );
         }
         Ok(())

@@ -150,11 +150,11 @@ async fn both_refuse(crew: &mut Crew, holder: usize, token: u64) -> Result<bool>
         }
         match said {
             Said::RefusedByFile { late, seen } if late == token => {
-                println!("refused   by the file: append with token {late}; it has seen {seen}");
+                println!("rejected  by the file: append with token {late}; it has seen {seen}");
                 by_file = true;
             }
             Said::RefusedByStore { late, reason } if late == token => {
-                println!("refused   by the store: put with `If-Held: locks/{LOCK}; token={late}`: {reason}");
+                println!("rejected  by the store: put with `If-Held: locks/{LOCK}; token={late}`: {reason}");
                 return Ok(by_file);
             }
             Said::Finished(late) => ensure!(late != token, "the paused holder's late write went through"),
@@ -165,7 +165,7 @@ async fn both_refuse(crew: &mut Crew, holder: usize, token: u64) -> Result<bool>
 
 /// Checks that the guarded key has the token of the last finished hold, or of a later, interrupted one.
 async fn check_last_token(cluster: &Cluster, crew: &Crew) -> Result<()> {
-    let entry = cluster.client().await?.kv().get(LAST_TOKEN).await?.context("no hold left its token")?;
+    let entry = cluster.client().await?.kv().get(LAST_TOKEN).await?.context("no holder wrote its token")?;
     let value = entry.value.context("a key without a value")?;
     let stored: u64 = value.as_str().context("not text")?.parse()?;
     let last = crew.last_finished();

@@ -61,7 +61,7 @@ async fn section(client: &Coracle, file: &mut Appender, lock: &ClaimGuard, name:
 /// Checks that the store also rejects the token that the file rejected.
 async fn late_put(client: &Coracle, lock: &ClaimGuard) -> Result<()> {
     match guarded_put(client, lock).await {
-        Ok(()) => bail!("the store took a write with the stale token {}", lock.token()),
+        Ok(()) => bail!("the store accepted a write with the stale token {}", lock.token()),
         Err(error) => say(&format!("refused-by-store {} {error}", lock.token())),
     }
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Run by `coracle service watch` at each change: the backends as they are now, then a reload without a lost connection.
+# `coracle service watch` runs this on each change. It writes the current backends and reloads HAProxy without losing connections.
 set -eu
 cd "$HAPROXY_FOLDER"
 {
@@ -11,7 +11,7 @@ cd "$HAPROXY_FOLDER"
 mv new.cfg haproxy.cfg
 echo "$(date +%T) backends: $CORACLE_SERVICE_ADDRESSES"
 
-# A signal that comes while HAProxy still reloads gets lost: done is only what has a new worker.
+# HAProxy loses a signal that arrives during a reload, so the reload is complete only when there is a new worker.
 worker() { pgrep -n -P "$HAPROXY_PID" || true; }
 before=$(worker)
 for _ in $(seq 10); do
@@ -21,5 +21,5 @@ for _ in $(seq 10); do
 		sleep 0.1
 	done
 done
-echo "HAProxy does not reload"
+echo "HAProxy did not reload"
 exit 1

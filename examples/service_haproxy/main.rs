@@ -74,7 +74,7 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
     // A signal to reload would be its end before it is ready for one.
     let end = Instant::now() + Duration::from_secs(20);
     while get(stage.port, "/").await.is_err() {
-        ensure!(Instant::now() < end, "HAProxy does not answer");
+        ensure!(Instant::now() < end, "HAProxy did not respond");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let _follow = stage.follow(folder, &haproxy)?;
@@ -94,13 +94,13 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
     service.drain("b0", Duration::from_mins(1)).await?;
     let took = stage.until_only(&["b1", "b2"]).await?;
     stage.only(&["b1", "b2"]).await?;
-    println!("drained   b0: no request any more {took:.1?} later, though it still runs");
+    println!("drained   b0: no more requests {took:.1?} later, though it still runs");
 
     backends["b1"].signal(Signal::TERM)?;
     let took = stage.until_only(&["b2"]).await?;
     backends.get_mut("b1").context("b1 is there")?.ended(Duration::from_secs(5)).await?;
     stage.only(&["b2"]).await?;
-    println!("stopped   b1: deregistered as its process ended, no request any more {took:.1?} later");
+    println!("stopped   b1: deregistered as its process ended, no more requests {took:.1?} later");
 
     backends.insert("b3".to_owned(), stage.backend("b3", free_ports(1)?[0])?);
     let took = stage.until_only(&["b2", "b3"]).await?;
@@ -111,7 +111,9 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
     let took = stage.until_only(&["b3"]).await?;
     let removed = stage.one_server_left(folder).await?;
     stage.only(&["b3"]).await?;
-    println!("killed    b2: passed over {took:.1?} later, out of the configuration {removed:.1?} after that");
+    println!(
+        "killed    b2: skipped {took:.1?} later, removed from the configuration {removed:.1?} after that"
+    );
     println!("PASS      {:.1?}", started.elapsed());
     Ok(())
 }
@@ -175,7 +177,7 @@ impl Stage {
     /// Sends one request through HAProxy and returns the ID of the backend that responded.
     async fn ask(&self) -> Result<String> {
         let (status, body) = get(self.port, "/").await?;
-        ensure!(status == 200, "HAProxy answers {status}: {}", body.trim());
+        ensure!(status == 200, "HAProxy returned {status}: {}", body.trim());
         Ok(body)
     }
 
@@ -191,7 +193,7 @@ impl Stage {
     /// Checks that all of these backends respond, and no others.
     async fn only(&self, ids: &[&str]) -> Result<()> {
         let answered = self.look().await?;
-        ensure!(answered.keys().eq(ids), "answers come from {answered:?}, not from {ids:?}");
+        ensure!(answered.keys().eq(ids), "responses came from {answered:?}, not from {ids:?}");
         Ok(())
     }
 
@@ -211,13 +213,13 @@ impl Stage {
             }
             let starting = ids.len() == 3;
             if let Some(error) = failed.take().filter(|_| !starting) {
-                return Err(error.context(format!("a request failed on the way to {ids:?}")));
+                return Err(error.context(format!("a request failed while traffic moved to {ids:?}")));
             }
             if answered.keys().eq(ids) && answered.values().sum::<usize>() == 8 * ids.len() {
                 return Ok(round - began);
             }
             if began.elapsed() > Duration::from_secs(30) {
-                bail!("answers come from {answered:?} after {:?}, not from {ids:?}", began.elapsed());
+                bail!("responses came from {answered:?} after {:?}, not from {ids:?}", began.elapsed());
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

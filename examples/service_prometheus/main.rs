@@ -93,14 +93,14 @@ async fn play(folder: &Path, exporters: usize) -> Result<()> {
     all[polite].signal(Signal::TERM)?;
     let rest = &ids[1..];
     let took = until(port, "the one that deregistered gone", &up(rest)).await?;
-    println!("gone        {polite}, which deregistered: no target any more {took:.1?} later");
+    println!("gone        {polite}, which deregistered: removed from the targets {took:.1?} later");
 
     let dead = &ids[1];
     all[dead].signal(Signal::KILL)?;
     let mut expected = up(rest);
     expected.insert(dead.clone(), "down, critical".to_owned());
     let took = until(port, "the killed one known as critical", &expected).await?;
-    println!("critical    {dead}, which was killed: told by its label {took:.1?} later");
+    println!("critical    {dead}, which was killed: labeled critical {took:.1?} later");
     let took = until(port, "the killed one gone", &up(&ids[2..])).await?;
     println!("gone        {dead}, {took:.1?} later");
 
@@ -156,7 +156,7 @@ struct Target {
 /// Queries Prometheus for the state of each exporter: `up`, or `down` with the status that Coracle reported.
 async fn targets(port: u16) -> Result<BTreeMap<String, String>> {
     let (status, body) = get(port, "/api/v1/targets?state=active").await?;
-    ensure!(status == 200, "Prometheus answers {status}");
+    ensure!(status == 200, "Prometheus returned {status}");
     let targets: Targets = serde_json::from_str(&body)?;
     let mut known = BTreeMap::new();
     for Target { labels, health } in targets.data.active_targets {
@@ -178,7 +178,7 @@ async fn until(port: u16, what: &str, expected: &BTreeMap<String, String>) -> Re
             return Ok(began.elapsed());
         }
         if began.elapsed() > Duration::from_mins(1) {
-            bail!("not after a minute: {what}; Prometheus knows {known:?}");
+            bail!("timed out after a minute waiting for: {what}; Prometheus reports {known:?}");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

@@ -100,7 +100,10 @@ impl Cluster {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         };
-        self.nodes.iter_mut().find(|node| node.name == name).context("a leader that is none of our nodes")
+        self.nodes
+            .iter_mut()
+            .find(|node| node.name == name)
+            .context("the leader is not one of the example's nodes")
     }
 
     /// Returns the directory of the data and logs.

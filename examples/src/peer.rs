@@ -46,7 +46,7 @@ impl Process {
                 return Ok(status);
             }
             if Instant::now() > end {
-                bail!("{} has not ended after {patience:?}", self.name);
+                bail!("{} has not exited after {patience:?}", self.name);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -90,9 +90,9 @@ pub async fn get(port: u16, path: &str) -> Result<(u16, String)> {
         Ok::<_, std::io::Error>(answer)
     };
     let answer =
-        tokio::time::timeout(Duration::from_secs(2), asking).await.context("no answer in time")??;
+        tokio::time::timeout(Duration::from_secs(2), asking).await.context("the request timed out")??;
     let answer = String::from_utf8_lossy(&answer).into_owned();
-    let (head, body) = answer.split_once("\r\n\r\n").context("not an HTTP answer")?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("not an HTTP response")?;
     let status = head.split(' ').nth(1).and_then(|word| word.parse().ok()).context("no HTTP status")?;
     Ok((status, body.to_owned()))
 }

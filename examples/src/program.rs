@@ -20,7 +20,7 @@ pub fn coracle_binary() -> Result<PathBuf> {
     beside
         .into_iter()
         .find(|path| path.is_file())
-        .context("no coracle program beside this one: run `cargo build -p coracle`, or set CORACLE_BIN")
+        .context("cannot find the coracle binary next to this program: run `cargo build -p coracle`, or set CORACLE_BIN")
 }
 
 /// Checks that the only arguments are `--short` and these options, each with a value.
