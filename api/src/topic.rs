@@ -1,12 +1,15 @@
 //! Request and response bodies for topics: retention settings, messages, streams and subscriptions.
 
+mod subscription;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+pub use self::subscription::{Subscription, SubscriptionConfig, SubscriptionMode, TopicReceived};
 use crate::value::{answered, exact, optional_members};
-use crate::{ByeReason, Instant, Overflow, Problem, SessionId, Settled, Span, Value};
+use crate::{ByeReason, Instant, Overflow, Problem, Span, Value};
 
 /// A topic's retention limits (`PUT /v1/topics/{topic}`). Absent fields take their defaults, and 0 means no limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,8 +79,11 @@ pub struct Published {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicDeleted {
+    /// The number of messages deleted.
     pub messages: u64,
+    /// The number of subscriptions deleted.
     pub subscriptions: u64,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
@@ -86,6 +92,7 @@ pub struct TopicDeleted {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct PublishBatch {
+    /// The messages, in order.
     pub items: Vec<PublishItem>,
 }
 
@@ -94,9 +101,13 @@ pub struct PublishBatch {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(into = "PublishWire", try_from = "PublishWire")]
 pub struct PublishItem {
+    /// The message key, if any. It is used by `max_per_key` and by subscription filters.
     pub key: Option<String>,
+    /// The time after which the message expires.
     pub ttl: Option<Span>,
+    /// Application-defined message headers.
     pub headers: BTreeMap<String, String>,
+    /// The message's payload.
     pub value: Value,
 }
 
@@ -104,16 +115,22 @@ pub struct PublishItem {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct PublishWire {
+    /// The message key, if any. It is used by `max_per_key` and by subscription filters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The time after which the message expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ttl: Option<Span>,
+    /// Application-defined message headers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     headers: BTreeMap<String, String>,
+    /// The value: a string for text, or embedded JSON for a JSON content type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<Box<RawValue>>,
+    /// The value in base64, instead of `value`, if it cannot be represented as text or embedded JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+    /// The value's media type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
 }
@@ -142,14 +159,21 @@ impl TryFrom<PublishWire> for PublishItem {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(into = "MessageWire", try_from = "MessageWire")]
 pub struct TopicMessage {
+    /// The name of the topic that the message was published to.
     pub topic: String,
+    /// The message's sequence number in its topic.
     pub seq: u64,
+    /// The revision at which the message was published.
     pub revision: u64,
     /// When the message was published.
     pub time: Instant,
+    /// The message key, if any. It is used by `max_per_key` and by subscription filters.
     pub key: Option<String>,
+    /// The message's payload.
     pub value: Value,
+    /// Application-defined message headers.
     pub headers: BTreeMap<String, String>,
+    /// When the message expires. Absent if it has no TTL.
     pub expires: Option<Instant>,
     /// The message's origin. Only present for a dead letter from a subscription.
     pub dead: Option<DeadLetter>,
@@ -161,11 +185,15 @@ pub struct TopicMessage {
 pub struct DeadLetter {
     /// The topic that the message was originally published to.
     pub topic: String,
+    /// The message's sequence number in the original topic.
     pub seq: u64,
     /// The topic or pattern of the subscription.
     pub subject: String,
+    /// The subscription's name.
     pub subscription: String,
+    /// The number of times that the message was delivered.
     pub deliveries: u64,
+    /// Why the message became a dead letter.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
@@ -181,6 +209,7 @@ pub struct TopicDelivery {
     pub deliveries: u64,
     /// When the delivery's visibility timeout ends. Absent if the delivery ends only with its session.
     pub until: Option<Instant>,
+    /// The delivered message.
     pub message: TopicMessage,
 }
 
@@ -287,7 +316,9 @@ impl TryFrom<MessageWire> for TopicDelivery {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Gap {
+    /// The last position before the gap.
     pub from: u64,
+    /// The last position in the gap.
     pub to: u64,
 }
 
@@ -295,13 +326,16 @@ pub struct Gap {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicMessages {
+    /// The messages of this page.
     pub items: Vec<TopicMessage>,
     /// Pass this as `after` to read the next page. It is a sequence number for a topic, or a revision for a pattern.
     pub after: u64,
     /// Whether more messages are already available.
     pub more: bool,
+    /// The range of messages that retention removed before they could be read, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap: Option<Gap>,
+    /// The revision at which the request was applied or read.
     pub revision: u64,
 }
 
@@ -312,9 +346,11 @@ pub struct TopicMessages {
 pub enum TopicFrame {
     /// All matching messages published in one revision. A revision is never split across frames.
     Change {
+        /// The revision at which the messages were published.
         revision: u64,
         /// The position to resume after: a sequence number for a topic, or a revision for a pattern.
         after: u64,
+        /// The messages, in order.
         #[serde(rename = "events")]
         messages: Vec<TopicMessage>,
     },
@@ -392,109 +428,4 @@ impl<'de> Deserialize<'de> for TopicFrame {
             _ => Self::Other { kind },
         })
     }
-}
-
-/// How a subscription distributes its messages among receivers.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum SubscriptionMode {
-    /// All receivers share the messages.
-    #[default]
-    Shared,
-    /// One session receives all messages. When it ends, the next session that tries to receive takes over.
-    Exclusive,
-}
-
-/// Body of `PUT /v1/topics/{topic}/subscriptions/{name}`. Absent fields take their defaults.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct SubscriptionConfig {
-    /// Where a new subscription starts: `new` (the default), `first`, `last`, a sequence number or a timestamp. An
-    /// existing subscription keeps its position.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub from: Option<String>,
-    /// How messages are distributed among receivers. The default is `shared`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mode: Option<SubscriptionMode>,
-    /// If set, only messages whose key matches this pattern are delivered. The syntax is that of topic patterns.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub filter: Option<String>,
-    /// How long a delivery may stay unacknowledged before it is redelivered: 1 second to 12 hours, default 30 seconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub visibility: Option<Span>,
-    /// The number of deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_deliveries: Option<u64>,
-    /// The dead-letter topic. The default is `{topic}.dead`, or `{subscription}.dead` for a pattern.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dead_letter: Option<String>,
-}
-
-/// The current state of a durable subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[doc(alias = "consumer group")]
-pub struct Subscription {
-    /// The subscription's name.
-    pub name: String,
-    /// The topic or pattern that it subscribes to.
-    pub topic: String,
-    /// How messages are distributed among receivers. The default is `shared`.
-    pub mode: SubscriptionMode,
-    /// If set, only messages whose key matches this pattern are delivered. The syntax is that of topic patterns.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub filter: Option<String>,
-    /// How long a delivery may stay unacknowledged before it is redelivered.
-    pub visibility: Span,
-    /// The number of deliveries after which a message becomes a dead letter, or 0 for never.
-    pub max_deliveries: u64,
-    pub dead_letter: String,
-    /// All messages up to this sequence number (for a pattern, this revision) have been delivered once or skipped.
-    pub after: u64,
-    /// The number of messages not yet delivered, counted up to 10,000.
-    pub lag: u64,
-    /// True if the actual lag is greater than `lag`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub lag_is_more: bool,
-    /// When the oldest undelivered message was published. Absent if there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub oldest: Option<Instant>,
-    /// The number of unacknowledged messages that are delivered or delayed.
-    pub in_flight: u64,
-    /// The number of messages waiting to be redelivered.
-    pub returned: u64,
-    /// The total number of deliveries so far.
-    pub delivered: u64,
-    pub acked: u64,
-    pub dead: u64,
-    /// How many times a gap was reported because retention removed undelivered or unacknowledged messages.
-    pub gaps: u64,
-    /// The session that currently receives from an exclusive subscription, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consumer: Option<SessionId>,
-    pub created: Instant,
-    /// When a client last received from the subscription, to the minute. Absent if none has.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_read: Option<Instant>,
-}
-
-/// Response to receiving from a subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct TopicReceived {
-    /// The delivered messages. Empty if none arrived before the wait ended.
-    pub items: Vec<TopicDelivery>,
-    /// The results for the request's `acks`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub acks: Vec<Settled>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gap: Option<Gap>,
-    /// The session that the deliveries are attached to, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session: Option<SessionId>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub valid_for: Option<Span>,
-    pub revision: u64,
 }
